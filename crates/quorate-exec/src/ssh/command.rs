@@ -199,7 +199,8 @@ impl Control {
         set("ClearAllForwardings=yes".into());
         set("PermitLocalCommand=no".into());
         set("RemoteCommand=none".into());
-        set("LogLevel=ERROR".into());
+        // OpenSSH 10 only reports at this level that it was a jump host which closed the connection.
+        set("LogLevel=INFO".into());
         set("ControlMaster=auto".into());
         set(format!(
             "ControlPath={}",
@@ -410,7 +411,7 @@ mod tests {
                 "-o",
                 "RemoteCommand=none",
                 "-o",
-                "LogLevel=ERROR",
+                "LogLevel=INFO",
                 "-o",
                 "ControlMaster=auto",
                 "-o",

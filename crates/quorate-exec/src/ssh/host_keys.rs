@@ -82,12 +82,7 @@ async fn connect(control: &Control, access: &SshAccess, options: &[String]) -> S
         Ok(args) => args,
         Err(error) => return here(error.to_string()),
     };
-    // Below `INFO`, a login that a jump host refuses looks like one that the host refuses, which would mean that its key is known.
-    let no_login = [
-        "PreferredAuthentications=none",
-        "ControlPath=none",
-        "LogLevel=INFO",
-    ];
+    let no_login = ["PreferredAuthentications=none", "ControlPath=none"];
     let first = no_login
         .into_iter()
         .chain(options.iter().map(String::as_str));
