@@ -142,7 +142,7 @@ pub(crate) struct Cluster {
     certificate_authority_data: Option<String>,
     pub(crate) tls_server_name: Option<String>,
     #[serde(default)]
-    insecure_skip_tls_verify: bool,
+    pub(crate) insecure_skip_tls_verify: bool,
     proxy_url: Option<String>,
 }
 

@@ -30,6 +30,11 @@ impl NamedServer {
         self.cluster.tls_server_name.as_deref()
     }
 
+    /// Whether its clients accept any certificate.
+    pub fn skips_verification(&self) -> bool {
+        self.cluster.insecure_skip_tls_verify
+    }
+
     /// The CA certificates, as PEM. A relative file name refers to `folder`. `None` if the entry has no CA.
     ///
     /// # Errors

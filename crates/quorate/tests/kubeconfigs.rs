@@ -290,3 +290,20 @@ fn a_wrong_file_is_an_error() {
         assert!(said(&output).contains(cause), "{}", said(&output));
     }
 }
+
+#[test]
+fn an_entry_that_trusts_any_server_changes_only_if_it_is_named() {
+    let folder = folder(&api::authority().0);
+    let text = format!(
+        "clusters: [{{ name: lab, cluster: {{ server: '{OLD}', insecure-skip-tls-verify: true }} }}]\n"
+    );
+    let (output, after) = rewrite(folder.path(), text.as_bytes(), &[]);
+    assert_eq!(
+        (output.status.code(), after.as_slice()),
+        (Some(3), text.as_bytes())
+    );
+    assert!(said(&output).contains("confirm it with --from"));
+    let (output, after) = rewrite(folder.path(), text.as_bytes(), &["--from", OLD]);
+    assert!(output.status.success(), "{}", said(&output));
+    assert_eq!(after, text.replace(OLD, NEW).as_bytes());
+}

@@ -69,7 +69,9 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
         };
         let ca = entry.ca_pem(path.parent().unwrap_or(Path::new(".")));
         let of = match ca.map_err(|error| error.to_string()) {
-            // The entry has an old address, and no CA that could belong to another cluster.
+            // It may be for another cluster at the same private address, whose credentials would then be sent to this one.
+Ok(None) if entry.skips_verification() && arguments.from.is_empty() => Err("it has insecure-skip-tls-verify, so its cluster is unknown: confirm it with --from".to_owned()),
+// The entry has an old address, and no CA that could belong to another cluster.
             Ok(None) if is_old(server) => Ok(true),
             Ok(None) => Ok(false),
             Ok(Some(ca)) => authority.is(&ca, entry, is_old(server)).await,
