@@ -8,6 +8,7 @@ mod build;
 mod fences;
 mod live;
 mod machine;
+mod package;
 mod progress;
 mod promises;
 mod pypi;
@@ -45,6 +46,8 @@ enum Task {
     Tidy,
     /// Build the statically linked `quorate` that nodes run, and print where it is.
     Build,
+    /// Build a Debian package and a tarball of it, with checksums, and print their folder.
+    Package,
     /// Build the bundle of components for one Kubernetes version, and print where it is.
     Bundle {
         /// Kubernetes version.
@@ -59,6 +62,7 @@ fn main() -> ExitCode {
         Task::Test(options) => test::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Terraform => terraform::run(),
+        Task::Package => package::run(),
         Task::Tidy => tidy::run(),
         Task::Build => build::quorate(&mut progress::Progress::new(1)).map(|path| {
             println!("{}", path.display());
