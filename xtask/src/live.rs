@@ -27,7 +27,7 @@ pub struct Case {
     pub full: bool,
     /// The expected time on a machine with two cores.
     pub budget: Duration,
-    /// The Kubernetes version that it uses.
+    /// The Kubernetes versions that it uses, with spaces between them. It finds later bundles beside the first.
     pub kubernetes: String,
     /// What it tests.
     pub about: String,

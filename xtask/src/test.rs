@@ -150,7 +150,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     // The other tests need one bundle, too.
     let versions: BTreeSet<&str> = cases
         .iter()
-        .map(|case| case.kubernetes.as_str())
+        .flat_map(|case| case.kubernetes.split(' '))
         .chain(rest.then_some(build::KUBERNETES))
         .collect();
     let steps = 15 + terraform::steps(tier);
@@ -434,7 +434,7 @@ impl Test<'_> {
                 program,
                 case,
                 &ready.quorate,
-                ready.bundle(&case.kubernetes)?,
+                ready.bundle(case.kubernetes.split(' ').next().unwrap_or_default())?,
                 &tools,
             )?;
             self.failures.extend(failures);

@@ -165,6 +165,8 @@ pub async fn dns_follow_up<H: Hosts, I: Infra>(
             | Goal::Remove { .. }
             | Goal::Repair
             | Goal::Reboot { .. }
+            | Goal::Maintain { .. }
+            | Goal::Upgrade { .. }
             | Goal::Restore { .. }
             | Goal::Convert { pause_after: None }
     );

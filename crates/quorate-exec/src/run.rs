@@ -37,7 +37,7 @@ use crate::{
 /// The run continues as long as planning again yields the rest of the approved plan. It ends with [`Verdict::More`] if the approved plan is complete
 /// and more is needed.
 ///
-/// The run releases the lock when the approved plan is complete, or if it has changed nothing. Otherwise the operation stays active on its hosts: any
+/// The run releases the lock when the approved plan is complete, if it has changed nothing, or if an upgrade has failed. Otherwise the operation stays active on its hosts: any
 /// operator's machine can complete it, and no other command can start meanwhile.
 pub async fn run<H: Hosts, I: Infra>(
     approved: &Plan,
@@ -83,8 +83,14 @@ async fn run_planned<H: Hosts, I: Infra>(
     });
     let mut held = None;
     let verdict = run.to_the_end(operator, &mut held).await;
+    // What stops an upgrade is fixed with other commands, such as `replace`. The hosts' records keep out those that would do harm.
+    let needs_a_fix = matches!(intent.goal, quorate_plan::Goal::Upgrade { .. })
+        && matches!(
+            verdict,
+            Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unseen { .. }
+        );
     if let Some(held) = held
-        && (matches!(verdict, Verdict::Done | Verdict::More) || !run.acted.get())
+        && (matches!(verdict, Verdict::Done | Verdict::More) || needs_a_fix || !run.acted.get())
     {
         for error in held.release(&world.hosts).await {
             tracing::warn!(%error, "could not release the lock");

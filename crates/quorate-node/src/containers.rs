@@ -1,11 +1,14 @@
 //! The Kubernetes containers on this host, from containerd. The kubelet starts and stops them. This module lists them, and stops them if no kubelet
 //! runs.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fs, path::Path};
 
 use crate::{
     command::TOOL_WITHIN,
     command::{Command, CommandError, Tools},
+    durable::{self, FileError},
+    error::ActionError,
+    paths::Paths,
 };
 
 /// The running containers of the static pod with that name.
@@ -17,6 +20,46 @@ pub(crate) async fn of(tools: &Tools, component: &str) -> Result<BTreeSet<String
     let named = list(tools, &["containers", "list", "-q", &filter]).await?;
     let running = running(tools).await?;
     Ok(named.intersection(&running).cloned().collect())
+}
+
+/// The containers of the pod with that name, including its sandbox.
+///
+/// # Errors
+/// If containerd does not respond.
+pub(crate) async fn of_pod(tools: &Tools, pod: &str) -> Result<BTreeSet<String>, CommandError> {
+    let filter = format!("labels.\"io.kubernetes.pod.name\"==\"{pod}\"");
+    list(tools, &["containers", "list", "-q", &filter]).await
+}
+
+/// Copies those of these programs that an image has into a folder, which the caller has locked and removes later.
+pub(crate) async fn copy_programs(
+    paths: &Paths,
+    tools: &Tools,
+    image: &str,
+    names: &[&str],
+    folder: &Path,
+) -> Result<(), ActionError> {
+    let mount = paths
+        .run("image")
+        .join(folder.file_name().unwrap_or_default());
+    let unmount = || tools.run(ctr().args(["images", "unmount", "--rm"]).arg(&mount));
+    durable::private_folder(&mount)?;
+    // A process that was killed leaves its mount and its snapshot in containerd. Usually there is none.
+    let _ = unmount().await;
+    tools
+        .run(ctr().args(["images", "mount", image]).arg(&mount))
+        .await?;
+    let copied = names.iter().try_for_each(|name| {
+        let (from, to) = (mount.join("usr/local/bin").join(name), folder.join(name));
+        match fs::symlink_metadata(&from).is_ok_and(|about| about.is_file()) {
+            true => fs::copy(from, &to)
+                .map(drop)
+                .map_err(FileError::new("write", &to)),
+            false => Ok(()),
+        }
+    });
+    unmount().await?;
+    Ok(copied?)
 }
 
 /// All running containers, including the sandbox containers of pods.

@@ -8,7 +8,7 @@ use quorate_plan::{
 };
 
 use crate::{
-    command::{Command, CommandError, Tools},
+    command::{Command, CommandError, TOOL_WITHIN, Tools},
     durable,
     error::ActionError,
     paths::Paths,
@@ -22,6 +22,7 @@ const PRIVATE: &str = "private";
 pub(crate) struct Kubeadm<'a> {
     paths: &'a Paths,
     tools: &'a Tools,
+    program: String,
     config: Private,
     /// Environment variables that kubeadm copies into static pods.
     proxies: BTreeMap<String, String>,
@@ -111,10 +112,37 @@ impl<'a> Kubeadm<'a> {
         Ok(Self {
             paths,
             tools,
+            program: "kubeadm".to_owned(),
             config: Private::file(paths, "kubeadm.yaml", text.as_bytes())?,
             proxies: settings.proxies(node),
             within,
         })
+    }
+
+    /// Another kubeadm than the installed one, with a configuration of the caller.
+    pub(crate) fn with_configuration(
+        paths: &'a Paths,
+        tools: &'a Tools,
+        program: &str,
+        text: &str,
+    ) -> Result<Self, ActionError> {
+        Ok(Self {
+            paths,
+            tools,
+            program: program.to_owned(),
+            config: Private::file(paths, "kubeadm.yaml", text.as_bytes())?,
+            proxies: BTreeMap::new(),
+            within: TOOL_WITHIN,
+        })
+    }
+
+    /// Runs any command of kubeadm that takes a configuration, and returns its output.
+    pub(crate) async fn run(&self, arguments: &[&str]) -> Result<String, CommandError> {
+        let command = Command::new(&self.program, self.within)
+            .args(arguments)
+            .arg("--config")
+            .arg(self.config.path());
+        self.tools.run(command).await?.text()
     }
 
     /// Runs `kubeadm init phase PHASE`.
@@ -136,7 +164,7 @@ impl<'a> Kubeadm<'a> {
     }
 
     fn command(&self, phase: &[&str]) -> Command {
-        Command::new("kubeadm", self.within)
+        Command::new(&self.program, self.within)
             .args(["init", "phase"])
             .args(phase)
             .arg("--config")

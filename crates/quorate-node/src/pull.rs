@@ -99,7 +99,7 @@ fn registry(image: &str) -> &str {
         .map_or("docker.io", |(first, _)| first)
 }
 
-async fn pull(socket: &Path, image: &str) -> Result<(), Status> {
+pub(crate) async fn pull(socket: &Path, image: &str) -> Result<(), Status> {
     let channel = Endpoint::from_static("http://containerd")
         .connect_with_connector(Socket(socket.to_owned()))
         .await

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    num::NonZeroUsize,
     str::FromStr,
 };
 
@@ -204,6 +205,28 @@ pub enum Goal {
     Reboot {
         /// The boot ID that each node had when the operator asked for it. A node with another one has booted since.
         boots: BTreeMap<NodeName, String>,
+        /// Number of workers at a time.
+        #[serde(default = "one")]
+        parallel: NonZeroUsize,
+    },
+    /// A command runs on nodes, one after the other. [`Goal::maintain`] creates this.
+    Maintain {
+        /// The nodes, as in [`Goal::Reboot`].
+        boots: BTreeMap<NodeName, String>,
+        /// Number of workers at a time.
+        parallel: NonZeroUsize,
+        /// The command.
+        command: HostCommand,
+        /// Whether each node reboots after it.
+        reboot: bool,
+    },
+    /// All nodes run the Kubernetes version of the file.
+    #[serde(rename_all = "camelCase")]
+    Upgrade {
+        /// The node after which to pause: after the static pods of a control-plane node, or the kubelet of a worker.
+        pause_after: Option<NodeName>,
+        /// Number of workers at a time.
+        parallel: NonZeroUsize,
     },
     /// All control-plane nodes take backups.
     ScheduleBackups {
@@ -217,6 +240,40 @@ pub enum Goal {
         /// The backup.
         backup: Box<BackupDescription>,
     },
+}
+
+fn one() -> NonZeroUsize {
+    NonZeroUsize::MIN
+}
+
+/// An operator's command for hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HostCommand {
+    /// Distinguishes it from earlier uses of the same command.
+    pub id: String,
+    /// The program and its arguments.
+    pub words: Vec<String>,
+    /// Its time limit on each host.
+    pub timeout_s: u64,
+}
+
+impl fmt::Display for HostCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_plain = |word: &str| {
+            !word.is_empty()
+                && word
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-_./=:,+".contains(&byte))
+        };
+        let quoted = |word: &String| match is_plain(word) {
+            true => word.clone(),
+            false => format!("'{}'", word.replace('\'', r#"'"'"'"#)),
+        };
+        f.write_str(&escape::line(
+            &self.words.iter().map(quoted).collect::<Vec<_>>().join(" "),
+        ))
+    }
 }
 
 /// Where a conversion can pause: after each part that comes before the first join. It cannot pause later, because the cluster must not stay with two
@@ -313,9 +370,35 @@ impl fmt::Display for Goal {
             Self::Restore { .. } => f.write_str("restore"),
             Self::ScheduleBackups { schedule: None } => f.write_str("backup schedule --off"),
             Self::ScheduleBackups { .. } => f.write_str("backup schedule"),
-            Self::Reboot { boots } => {
+            Self::Reboot { boots, parallel } => {
                 f.write_str("reboot")?;
-                boots.keys().try_for_each(|node| write!(f, " {node}"))
+                boots.keys().try_for_each(|node| write!(f, " {node}"))?;
+                write_parallel(f, *parallel)
+            }
+            Self::Maintain {
+                boots,
+                parallel,
+                command,
+                reboot,
+            } => {
+                f.write_str(if *reboot {
+                    "maintain --reboot"
+                } else {
+                    "maintain"
+                })?;
+                boots.keys().try_for_each(|node| write!(f, " {node}"))?;
+                write_parallel(f, *parallel)?;
+                write!(f, " --timeout {}s -- {command}", command.timeout_s)
+            }
+            Self::Upgrade {
+                pause_after,
+                parallel,
+            } => {
+                f.write_str("upgrade")?;
+                pause_after
+                    .iter()
+                    .try_for_each(|node| write!(f, " --pause-after {node}"))?;
+                write_parallel(f, *parallel)
             }
             Self::RenewCertificates { nodes, within_days } => {
                 f.write_str("certs renew")?;
@@ -325,6 +408,13 @@ impl fmt::Display for Goal {
                 write!(f, " --expiring-within {within_days}")
             }
         }
+    }
+}
+
+fn write_parallel(f: &mut fmt::Formatter<'_>, parallel: NonZeroUsize) -> fmt::Result {
+    match parallel.get() {
+        1 => Ok(()),
+        more => write!(f, " --parallel {more}"),
     }
 }
 

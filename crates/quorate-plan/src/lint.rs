@@ -256,7 +256,11 @@ impl<'a> Reader<'a> {
     fn host_step(&mut self, stage: &Stage, step: &Step, on: &NodeName, ensure: &HostState) {
         match ensure {
             HostState::Components(_) => self.components(stage, on),
-            HostState::Rebooted(_) => self.reboots(stage, on),
+            HostState::Rebooted(_) => self.stops_serving(stage, on, "reboots"),
+            HostState::Maintained(_) => self.stops_serving(stage, on, "is maintained"),
+            HostState::ControlPlaneUpgraded(_) | HostState::KubeletUpgraded(_) => {
+                self.stops_serving(stage, on, "is upgraded")
+            }
             HostState::RestoreStopped(_)
             | HostState::RestoreInstalled(_)
             | HostState::RestoreStarted(_) => self.restores(stage, ensure),
@@ -377,6 +381,9 @@ impl<'a> Reader<'a> {
             | HostState::RestoreStaged(_)
             | HostState::RestoreFinished(_)
             | HostState::Uncordoned(_)
+            | HostState::UpgradeStaged(_)
+            | HostState::AddonsUpgraded(_)
+            | HostState::UpgradeFinished(_)
             | HostState::BackupArchived(_)
             | HostState::OldAddress(_) => {}
         }
@@ -420,13 +427,13 @@ impl<'a> Reader<'a> {
         self.serving.clear();
     }
 
-    /// A reboot interrupts a voter, and the clients of its API server.
-    fn reboots(&mut self, stage: &Stage, on: &NodeName) {
+    /// The step interrupts a voter, and the clients of its API server.
+    fn stops_serving(&mut self, stage: &Stage, on: &NodeName, doing: &str) {
         if self.is_member(on) && self.voters() > 1 && !interrupts(stage, on) {
-            self.find(format!("{on}, which votes, reboots without a permit"));
+            self.find(format!("{on}, which votes, {doing} without a permit"));
         }
         if self.is_backend(on) && self.serving.contains(on) && self.serving.len() > 1 {
-            self.find(format!("{on} reboots before it was drained"));
+            self.find(format!("{on} {doing} before it was drained"));
         }
     }
 

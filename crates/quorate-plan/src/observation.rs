@@ -12,6 +12,7 @@ mod endpoint;
 mod founding;
 mod infra;
 mod kubelet;
+mod maintenance;
 mod manifest_fault;
 mod old_address;
 mod rehearsal;
@@ -48,6 +49,7 @@ pub use endpoint::{EndpointAnswer, EndpointSight, HostsLine};
 pub use founding::Founding;
 pub use infra::{InfraView, MachineKind, Power, Target};
 pub use kubelet::{Arguments, Kubelet};
+pub use maintenance::{Maintenance, UpgradePart, UpgradeRecord};
 pub use manifest_fault::ManifestFault;
 pub use old_address::{OldAddress, OldAddressRule};
 pub use rehearsal::Rehearsal;
@@ -360,6 +362,9 @@ pub struct HostFacts {
     /// The last restore in which this host took part.
     #[serde(default = "not_asked")]
     pub restore: Seen<Option<Box<RestoreRecord>>>,
+    /// Upgrades, maintenance commands and pending reboots.
+    #[serde(default = "Maintenance::none")]
+    pub maintenance: Seen<Maintenance>,
 }
 
 /// For records that were written before hosts reported this: it was not observed.
@@ -621,6 +626,7 @@ impl HostFacts {
             sharing: Sharing::none(),
             backups: Seen::now(None),
             restore: Seen::now(None),
+            maintenance: Maintenance::none(),
         }
     }
 }

@@ -530,5 +530,33 @@ macro_rules! refusal_table {
         /// The host.
         node: NodeName,
     } => "{node} has lost the restored data: `quorate restore BACKUP --again` starts over on all nodes";
+
+    /// A worker that is to be removed cannot be reset.
+    WorkerMayRun = "worker-may-run", accepted {
+        /// The worker.
+        node: NodeName,
+    } => "{node} cannot be reached from this machine, and its pods may still run: switch it off";
+
+    /// A node cannot be upgraded as it is.
+    UpgradeBlocked = "upgrade-blocked" {
+        /// The node.
+        node: NodeName,
+        /// Why not.
+        reason: String,
+    } => "{node} cannot be upgraded: {reason}";
+
+    /// Something may stop working after an upgrade.
+    UpgradeRisk = "upgrade-risk", accepted {
+        /// The node that found it.
+        node: NodeName,
+        /// What may stop working.
+        risk: String,
+    } => "the upgrade of {node} is at risk: {risk}";
+
+    /// Nodes run two versions, because an upgrade was paused or interrupted.
+    UpgradeUnfinished = "upgrade-unfinished" {
+        /// Its target.
+        version: String,
+    } => "the upgrade to {version} is unfinished: run `quorate upgrade` with that version in the cluster file";
     } };
 }

@@ -75,6 +75,8 @@ fn is_its_own_matter(ensure: &HostState) -> bool {
             | HostState::LoadBalancer(_)
             | HostState::Keepalived(_)
             | HostState::RestoreStaged(_)
+            | HostState::UpgradeStaged(_)
+            | HostState::UpgradeFinished(_)
             | HostState::RestoreFinished(_)
     )
 }

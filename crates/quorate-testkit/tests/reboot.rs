@@ -27,7 +27,7 @@ async fn of(shared: &Shared, intent: &Intent, names: &[&str]) -> Intent {
     handle.kill();
     let nodes: BTreeSet<NodeName> = names.iter().map(|name| node(name)).collect();
     Intent {
-        goal: Goal::reboot(&nodes, &seen).unwrap(),
+        goal: Goal::reboot(&nodes, std::num::NonZeroUsize::MIN, &seen).unwrap(),
         ..intent.clone()
     }
 }
@@ -57,7 +57,7 @@ async fn one_after_the_other() {
             "Reboot cp-1: move its pods away",
             "Reboot cp-1: move its clients away",
             "Reboot cp-1",
-            "Send traffic to ready API servers",
+            "Reboot cp-1: let clients return",
             "Reboot cp-1: let pods return",
         ]
     );

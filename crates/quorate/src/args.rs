@@ -65,6 +65,8 @@ pub enum Command {
     Replace(commands::replace::Arguments),
     Remove(commands::remove::Arguments),
     Repair(commands::repair::Arguments),
+    Upgrade(commands::upgrade::Arguments),
+    Maintain(commands::maintain::Arguments),
     Reboot(commands::reboot::Arguments),
     #[command(subcommand)]
     Certs(commands::certs::Command),
@@ -206,4 +208,25 @@ impl GoalArgument {
             },
         }
     }
+}
+
+/// Parses a duration in whole seconds, minutes, hours or days: `90s`, `10m`, `24h`, `7d`. At least a second, at most a year.
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
+    let expected = || "expected a time like 90s, 10m, 24h or 7d, at most 365d".to_owned();
+    let (number, unit) = text
+        .split_at_checked(text.len().saturating_sub(1))
+        .ok_or_else(expected)?;
+    let unit = match unit {
+        "s" => 1,
+        "m" => 60,
+        "h" => 3600,
+        "d" => 86_400,
+        _ => return Err(expected()),
+    };
+    let number: u64 = number.parse().map_err(|_| expected())?;
+    let seconds = number.checked_mul(unit).ok_or_else(expected)?;
+    (1..=365 * 86_400)
+        .contains(&seconds)
+        .then_some(seconds)
+        .ok_or_else(expected)
 }

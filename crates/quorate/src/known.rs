@@ -1,4 +1,4 @@
-//! The control-plane nodes that this operator has ever added to a cluster, with the data to connect to them. A node that is no longer in the cluster
+//! The nodes that this operator has ever added to a cluster, with the data to connect to them. A node that is no longer in the cluster
 //! file still has to be reached, removed from the cluster and reset. Start at [`Known`].
 //!
 //! This only stores how to connect. Whether a host is a member or was reset is observed on the hosts.
@@ -20,13 +20,16 @@ use crate::{
 
 const KIND: &str = "KnownMasters";
 
-/// Control-plane nodes by name.
+/// Nodes by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Known {
     api_version: String,
     kind: String,
     masters: BTreeMap<NodeName, Master>,
+    /// Only `remove` uses them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    workers: BTreeMap<NodeName, Machine>,
 }
 
 /// A control-plane node and how to connect to it.
@@ -46,6 +49,7 @@ impl Default for Known {
             api_version: API_VERSION.into(),
             kind: KIND.into(),
             masters: BTreeMap::new(),
+            workers: BTreeMap::new(),
         }
     }
 }
@@ -127,15 +131,20 @@ impl Known {
             | Goal::KeepOldAddress
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
+            | Goal::Maintain { .. }
+            | Goal::Upgrade { .. }
             | Goal::ScheduleBackups { .. }
             | Goal::Restore { .. } => false,
         };
+        let is_removed =
+            |node: &NodeName| matches!(goal, Goal::Remove { node: named } if named == node);
         self.masters
             .iter()
             .filter(|(node, master)| !master.left || looks_at_left(node))
-            .filter(|(node, _)| spec.machine(node).is_none())
-            .filter(|(_, master)| !has_address(spec, &master.machine))
-            .map(|(node, master)| (node.clone(), master.machine.clone()))
+            .map(|(node, master)| (node, &master.machine))
+            .chain(self.workers.iter().filter(|(node, _)| is_removed(node)))
+            .filter(|(node, machine)| spec.machine(node).is_none() && !has_address(spec, machine))
+            .map(|(node, machine)| (node.clone(), machine.clone()))
             .collect()
     }
 
@@ -146,8 +155,10 @@ impl Known {
                 Some(Role::ControlPlane) => {
                     let machine = machine.clone();
                     let left = false;
+                    self.workers.remove(node);
                     self.masters.insert(node.clone(), Master { machine, left });
                 }
+                None if self.workers.contains_key(node) => {}
                 None => {
                     let machine = machine.clone();
                     self.masters.entry(node.clone()).or_insert(Master {
@@ -155,7 +166,10 @@ impl Known {
                         left: false,
                     });
                 }
-                Some(Role::Worker | Role::Balancer) => {}
+                Some(Role::Worker) => {
+                    self.workers.insert(node.clone(), machine.clone());
+                }
+                Some(Role::Balancer) => {}
             }
         }
     }
@@ -163,6 +177,9 @@ impl Known {
     /// Updates the known nodes after a run that reached its goal, based on the last observation. Removes nodes that were reset, and marks those that
     /// did not respond.
     pub fn end(&mut self, intent: &Intent, seen: &Observation) {
+        if let Goal::Remove { node } = &intent.goal {
+            self.workers.remove(node);
+        }
         self.masters.retain(|node, master| {
             if intent.spec.control_plane.contains_key(node) {
                 return true;
@@ -177,6 +194,8 @@ impl Known {
                 | Goal::KeepOldAddress
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
+                | Goal::Maintain { .. }
+                | Goal::Upgrade { .. }
                 | Goal::ScheduleBackups { .. } => false,
                 Goal::Remove { node: named } | Goal::Replace { node: named, .. } => named == node,
             };

@@ -113,6 +113,12 @@ async fn command(
         Command::Replace(arguments) => commands::replace::run(arguments, console, reach).await,
         Command::Remove(arguments) => commands::remove::run(arguments, console, reach).await,
         Command::Repair(arguments) => commands::repair::run(arguments, console, reach).await,
+        Command::Upgrade(arguments) => {
+            Box::pin(commands::upgrade::run(arguments, console, reach)).await
+        }
+        Command::Maintain(arguments) => {
+            Box::pin(commands::maintain::run(arguments, console, reach)).await
+        }
         Command::Reboot(arguments) => commands::reboot::run(arguments, console, reach).await,
         Command::Certs(command) => commands::certs::run(command, console, reach).await,
         Command::Status(arguments) => commands::status::run(arguments, console, reach).await,

@@ -8,6 +8,7 @@
 //! | `! cluster masters=3 …` | writes `@/demo.yaml` with these settings, see [`quorate_testkit::cluster_file`] |
 //! | `! want workers: { count: 2 }` | replaces that line of the cluster file |
 //! | `! apply` | builds the cluster without output |
+//! | `! bundle 1.35.4` | writes one more bundle, `@/1.35.4` |
 //! | `! as bob` | another user runs the next command |
 //! | `! fault kill-before WORDS` | what happens at the first effect of the next command that contains these words. Also `kill-during`, `kill-after`, `drop-reply` and `sleep-before` |
 //! | `! wake` | the suspended command continues |
@@ -348,6 +349,7 @@ async fn happen(lab: &Lab, event: &str) -> String {
             assert_ne!(old, new, "the file has a line `{key}`");
             lab.write(&new);
         }
+        ("bundle", version) => lab::write_bundle(&lab.directory.join(version), version),
         ("as", user) => lab.user.set(Some(user.to_owned())),
         ("fault", words) => lab.fault.set(events::fault(words)),
         ("forget", _) => {

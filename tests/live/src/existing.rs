@@ -20,10 +20,10 @@ use crate::{
 const NAME: &str = "live-existing";
 const SUBNET: &str = "172.31.74.0/24";
 const ENDPOINT: &str = "api.live-existing.internal";
-const NODES: [&str; 4] = [MASTER, "cp-2", "cp-3", "w-1"];
+pub const NODES: [&str; 4] = [MASTER, "cp-2", "cp-3", "w-1"];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
+/// Builds the cluster with kubeadm, and lets `adopt` write its file.
+pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     assert_eq!(endpoint(NAME), ENDPOINT);
     let names = Names {
         master: (MASTER, 11),
@@ -40,15 +40,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = &foreign.hosts;
     let ca = hosts.run(MASTER, "cat /etc/kubernetes/pki/ca.crt")?;
     balancer_of_its_owner(stage, hosts, LB, &ca)?;
-    let servers = |names: &[&str]| -> Result<BTreeMap<String, SocketAddr>> {
-        let pairs = names
-            .iter()
-            .map(|name| Ok(((*name).to_owned(), server(hosts, name)?)));
-        pairs.collect()
-    };
-    lead(hosts, LB, &servers(&[MASTER, "cp-2", "cp-3"])?)?;
+    forward_to(hosts, &[MASTER, "cp-2", "cp-3"])?;
     resolves(hosts, &NODES)?;
-    let before = Before::look(&foreign)?;
 
     // The owner's kubeconfig names the endpoint, which this machine does not resolve.
     let kubeconfig = stage.directory.join("admin.conf");
@@ -79,6 +72,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "it is ready to be managed",
         said(&adopted).contains("highly available, and ready to be managed"),
     );
+    Ok((foreign, file))
+}
+
+/// Runs this case.
+pub fn run(stage: &mut Stage) -> Result<()> {
+    let (foreign, file) = adopted(stage)?;
+    let hosts = &foreign.hosts;
+    let before = Before::look(&foreign)?;
     // Quorate has changed nothing on these hosts yet.
     let backup = restore::create(stage, &file)?;
     stage.succeed(&["apply", "--yes", "-f", &file])?;
@@ -101,7 +102,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     pinned(stage, hosts, &file, &["cp-4"])?;
     resolves(hosts, &["cp-4"])?;
     stage.succeed(&["replace", MASTER, "--with", "cp-4", "--yes", "-f", &file])?;
-    lead(hosts, LB, &servers(&["cp-2", "cp-3", "cp-4"])?)?;
+    forward_to(hosts, &["cp-2", "cp-3", "cp-4"])?;
     healthy(stage, &file, Duration::from_secs(120))?;
     stage.check_eq(
         "etcd has three voters, and the lost node is none of them",
@@ -125,7 +126,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     )?;
     pinned(stage, hosts, &file, &["cp-5"])?;
     resolves(hosts, &["cp-5"])?;
-    lead(hosts, LB, &servers(&["cp-2", "cp-4", "cp-5"])?)?;
+    forward_to(hosts, &["cp-2", "cp-4", "cp-5"])?;
     let command = ["restore", &backup, "--yes", "-f", &file];
     let refused = stage.quorate(&command)?;
     stage.check(
@@ -133,6 +134,10 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         said(&refused).contains("not-proven-off"),
     );
     stage.succeed(&[&command[..], &["--accept", "not-proven-off=cp-3"]].concat())?;
+    let of_node =
+        "kubectl --kubeconfig /etc/kubernetes/admin.conf get node cp-4 -o jsonpath={.spec.podCIDR}";
+    let gateway = hosts.run("cp-2", of_node)?.trim().replace(".0/", ".1/");
+    stage.check("the node that joined after the backup uses the pod subnet of its new Node", hosts.holds("cp-4", &format!("grep -q {gateway} /run/flannel/subnet.env; if ip link show cni0; then ip address show cni0 | grep -q {gateway}; fi")));
     stage.check_eq(
         "the restored cluster has the voters of the file",
         &voters(hosts, "cp-2")?,
@@ -143,6 +148,18 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         hosts.holds("cp-5", flag),
     );
     Ok(())
+}
+
+/// Tells the owner's load balancer about these nodes.
+fn forward_to(hosts: &Bare, names: &[&str]) -> Result<()> {
+    let servers = names
+        .iter()
+        .map(|name| Ok(((*name).to_owned(), server(hosts, name)?)));
+    lead(
+        hosts,
+        LB,
+        &servers.collect::<Result<BTreeMap<String, SocketAddr>>>()?,
+    )
 }
 
 /// Lets the endpoint's name resolve to the load balancer on these hosts.

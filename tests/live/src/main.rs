@@ -57,6 +57,7 @@ mod restore;
 mod shared_address;
 mod ssh_serial;
 mod stage;
+mod upgrade;
 mod workload;
 
 use std::process::ExitCode;
@@ -124,7 +125,7 @@ const CASES: &[Case] = &[
     Case {
         name: "existing",
         full: true,
-        budget_s: 480,
+        budget_s: 600,
         kubernetes: None,
         about: "a cluster with three control-plane nodes of kubeadm is taken over, a new host replaces its dead first node, and it is restored",
         run: existing::run,
@@ -134,8 +135,24 @@ const CASES: &[Case] = &[
         full: true,
         budget_s: 420,
         kubernetes: None,
-        about: "under load: all control-plane nodes and workers reboot one after the other",
+        about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, and a worker is removed",
         run: reboot::run,
+    },
+    Case {
+        name: "upgrade",
+        full: true,
+        budget_s: 1200,
+        kubernetes: Some("1.35.4 1.36.3"),
+        about: "under load: an upgrade is blocked, paused, rolled back on a control-plane node and on a worker, and completed",
+        run: upgrade::run,
+    },
+    Case {
+        name: "upgrade-existing",
+        full: true,
+        budget_s: 900,
+        kubernetes: Some("1.35.4 1.36.3"),
+        about: "a cluster of kubeadm with official image names and a packaged kubelet is upgraded, with a power loss in the middle",
+        run: upgrade::existing,
     },
     Case {
         name: "restore",
@@ -399,7 +416,7 @@ struct Case {
     name: &'static str,
     full: bool,
     budget_s: u64,
-    /// The Kubernetes version to test. `None`: xtask's default.
+    /// The Kubernetes version to test, and after a space the one to upgrade to. `None`: xtask's default.
     kubernetes: Option<&'static str>,
     about: &'static str,
     run: fn(&mut Stage) -> anyhow::Result<()>,

@@ -1,6 +1,6 @@
-//! All nodes of a cluster reboot one after the other under load, and clients notice nothing but reconnections.
+//! All nodes of a cluster reboot one after the other under load, and clients notice nothing but reconnections. Then a command runs on nodes, and a worker is removed.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use crate::{
     load::Load,
@@ -45,5 +45,53 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "all nodes are Ready and accept pods",
         nodes.lines().count() == 4 && !nodes.contains("NotReady") && !nodes.contains("Disabled"),
     );
+    maintain(stage, &file)?;
+
+    let text = std::fs::read_to_string(&file)?;
+    let (before, workers) = text
+        .split_once("\nworkers:")
+        .context("the file has workers")?;
+    std::fs::write(
+        &file,
+        format!(
+            "{before}\nworkers:{}",
+            workers.replacen("count: 1", "count: 0", 1)
+        ),
+    )?;
+    let removed = said(&stage.succeed(&["remove", "w-1", "--yes", "-f", &file])?);
+    let nodes = stage.kubectl(&kubeconfig, &["get", "nodes", "--no-headers"])?;
+    stage.check(
+        "the worker was reset, and its Node is gone",
+        removed.contains("ok w-1: host is reset") && !nodes.contains("w-1"),
+    );
+    Ok(())
+}
+
+/// A command fails on the second node, and continues there.
+fn maintain(stage: &mut Stage, file: &str) -> Result<()> {
+    let script = r#"test ! -e /root/fails && word='100%n a' && echo "${word} $HOME" >>/root/ran && touch /run/reboot-required"#;
+    let command = [
+        "maintain", "cp-2", "w-1", "--yes", "-f", file, "--", "sh", "-c", script,
+    ];
+    stage.on_host(file, "w-1", "touch /root/fails")?;
+    let failed = stage.quorate(&command)?;
+    stage.check(
+        "a failed command stops the run",
+        !failed.status.success() && said(&failed).contains("stays drained"),
+    );
+    stage.on_host(file, "w-1", "rm /root/fails")?;
+    let done = stage.succeed(&command)?;
+    stage.check(
+        "pending reboots are shown",
+        said(&done).contains("reboot required: cp-2, w-1"),
+    );
+    for node in ["cp-2", "w-1"] {
+        let ran = stage.on_host(file, node, "cat /root/ran")?;
+        stage.check_eq(
+            &format!("the command ran once on {node}, as it was typed"),
+            &ran.trim(),
+            &"100%n a /root",
+        );
+    }
     Ok(())
 }

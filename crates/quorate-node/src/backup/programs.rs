@@ -2,7 +2,6 @@
 //! another version may write data that this etcd cannot read.
 
 use std::{
-    fs,
     net::TcpListener,
     path::{Path, PathBuf},
     time::Duration,
@@ -14,8 +13,8 @@ use tokio::time::{Instant, sleep};
 use crate::{
     clients,
     command::{self, Command, Tools},
-    containers::ctr,
-    durable::{self, FileError},
+    containers::copy_programs,
+    durable::FileError,
     error::ActionError,
     paths::Paths,
 };
@@ -38,27 +37,7 @@ impl<'a> EtcdPrograms<'a> {
         image: &str,
         folder: &Path,
     ) -> Result<Self, ActionError> {
-        let mount = paths
-            .run("etcd-image")
-            .join(folder.file_name().unwrap_or_default());
-        let unmount = || tools.run(ctr().args(["images", "unmount", "--rm"]).arg(&mount));
-        durable::private_folder(&mount)?;
-        // A process that was killed leaves its mount and its snapshot in containerd. Usually there is none.
-        let _ = unmount().await;
-        tools
-            .run(ctr().args(["images", "mount", image]).arg(&mount))
-            .await?;
-        let copied = ["etcd", "etcdutl"].iter().try_for_each(|name| {
-            let (from, to) = (mount.join("usr/local/bin").join(name), folder.join(name));
-            match fs::symlink_metadata(&from).is_ok_and(|about| about.is_file()) {
-                true => fs::copy(from, &to)
-                    .map(drop)
-                    .map_err(FileError::new("write", &to)),
-                false => Ok(()),
-            }
-        });
-        unmount().await?;
-        copied?;
+        copy_programs(paths, tools, image, &["etcd", "etcdutl"], folder).await?;
         Ok(Self {
             paths,
             tools,

@@ -27,7 +27,7 @@ use crate::{
     paths::Paths,
 };
 
-const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
+pub(super) const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 
 /// Settings of containerd's unit that its package cannot know.
 const CONTAINERD_DROP_IN: &str = "/etc/systemd/system/containerd.service.d/10-quorate.conf";
@@ -97,7 +97,10 @@ impl Act for state::Components {
 }
 
 /// Checks that a host keeps the source of its components. Otherwise it would have two kubelets, of which one runs.
-fn same_source(before: Option<&Installed>, packages: Option<&Packages>) -> Result<(), ActionError> {
+pub(super) fn same_source(
+    before: Option<&Installed>,
+    packages: Option<&Packages>,
+) -> Result<(), ActionError> {
     let (wanted, seen) = match (packages, before.map(|before| before.from_packages)) {
         (Some(_), Some(false)) => ("packages", "a bundle"),
         (None, Some(true)) => ("a bundle", "packages"),
@@ -229,7 +232,7 @@ fn note(paths: &Paths, files: &mut BTreeMap<PathBuf, InstalledFile>, at: PathBuf
 }
 
 /// Copies a file, or links to it if the bundle is on a read-only file system, as on local hosts.
-fn place_file(file: &BundleFile, folder: &Path, to: &Path) -> Result<(), ActionError> {
+pub(super) fn place_file(file: &BundleFile, folder: &Path, to: &Path) -> Result<(), ActionError> {
     let parent = to.parent().expect("a program lies in a folder");
     fs::create_dir_all(parent).map_err(FileError::new("make the folder", parent))?;
     let new = to.with_file_name(format!(".{}.quorate-new", file.name()));

@@ -72,7 +72,7 @@ fn path(node: &NodeName) -> String {
     format!("/api/v1/nodes/{node}")
 }
 
-async fn node(client: &Client, node: &NodeName) -> Result<Value, ActionError> {
+pub(super) async fn node(client: &Client, node: &NodeName) -> Result<Value, ActionError> {
     client
         .get(&path(node), ANSWER_WITHIN)
         .await
@@ -96,7 +96,7 @@ async fn patch(
     Ok(())
 }
 
-fn is_ready(node: &Value) -> bool {
+pub(super) fn is_ready(node: &Value) -> bool {
     let conditions = node["status"]["conditions"].as_array();
     conditions
         .into_iter()

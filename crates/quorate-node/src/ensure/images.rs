@@ -26,7 +26,7 @@ impl Act for state::Images {
     }
 }
 
-async fn of_bundle(
+pub(super) async fn of_bundle(
     work: &Work<'_>,
     bundle: &str,
     images: &BTreeSet<String>,
@@ -106,7 +106,7 @@ async fn import(
 }
 
 /// Pins an image, so that the kubelet keeps it.
-async fn pin(work: &Work<'_>, image: &str) -> Result<(), ActionError> {
+pub(super) async fn pin(work: &Work<'_>, image: &str) -> Result<(), ActionError> {
     let label = ["--namespace", "k8s.io", "images", "label", image, PINNED];
     let label = Command::new("ctr", work.patience).args(label);
     work.tools.run(label).await?;

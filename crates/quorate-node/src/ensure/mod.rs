@@ -38,6 +38,7 @@ mod kubelet;
 mod leader_moved;
 mod learner;
 mod load_balancer;
+mod maintained;
 mod manifests_rendered;
 mod marked_existing;
 mod member_removed;
@@ -46,6 +47,7 @@ mod network;
 mod node_deleted;
 mod old_address;
 mod packages;
+mod pod_subnet;
 mod prepared;
 mod proxy;
 mod rebooted;
@@ -56,6 +58,7 @@ mod serving;
 mod serving_certificate;
 mod shared_address;
 mod tokens_deleted;
+mod upgrade;
 mod uploaded_certs_deleted;
 mod voter;
 #[cfg(test)]
@@ -230,6 +233,21 @@ fn own_api(work: &Work<'_>) -> Result<Client, ActionError> {
         )
     })?;
     clients::api(work.paths, "admin.conf", address)
+}
+
+/// A client that works on every node: [`own_api`], or on a worker one with the rights of its kubelet.
+async fn node_api(work: &Work<'_>) -> Result<Client, ActionError> {
+    match work.paths.manifest("kube-apiserver").exists() {
+        true => own_api(work),
+        false => clients::through_endpoint(work.paths, work.tools, "kubelet.conf").await,
+    }
+}
+
+/// This host's Node object, or the reason why it cannot be read.
+async fn own_node(work: &Work<'_>) -> Result<serde_json::Value, String> {
+    let read = async { drained::node(&node_api(work).await?, work.node).await };
+    read.await
+        .map_err(|error| shown::line(&shown::chain(&error)))
 }
 
 /// Writes a marker of Quorate to the cluster. Each marker has its own field manager, so that they do not overwrite each other.

@@ -48,6 +48,9 @@ const UNSIGNED: [&str; 8] = [
 /// Give up early on a mirror that does not respond.
 const APT: [&str; 2] = ["-o", "Acquire::http::Timeout=30"];
 
+/// After a rollback, dpkg lists the new version although the previous kubelet is in place.
+const UPGRADE: [&str; 2] = ["--allow-change-held-packages", "--reinstall"];
+
 /// Ask no questions, and keep configuration files that were changed.
 const KEEP: [&str; 2] = ["--force-confdef", "--force-confold"];
 
@@ -65,9 +68,7 @@ const THIS_SOURCE: [&str; 6] = [
 pub(super) async fn install(work: &Work<'_>, packages: &Packages) -> Result<(), ActionError> {
     fits(work.paths)?;
     finish_what_was_begun(work).await?;
-    for (place, text) in [(KEY, &packages.key), (SOURCE, &source(packages))] {
-        durable::write_if_different(&work.paths.at(place), text.as_bytes(), 0o644)?;
-    }
+    add_source(work.paths, packages)?;
     let mut wanted = missing(work.paths, packages)?;
     if !wanted.is_empty() {
         update(work, packages).await?;
@@ -78,24 +79,93 @@ pub(super) async fn install(work: &Work<'_>, packages: &Packages) -> Result<(), 
         wanted.push("containerd".to_owned());
     }
     if !wanted.is_empty() {
-        install_now(work, wanted).await?;
+        install_now(work, &[], wanted).await?;
     }
     hold(work, packages).await?;
     as_they_say(work, packages).await
+}
+
+/// Downloads the packages of an upgrade, and returns them in apt's notation. Without `packages` they come from the host's own repositories.
+pub(super) async fn download(
+    work: &Work<'_>,
+    packages: Option<&Packages>,
+    kubernetes: &str,
+) -> Result<Vec<String>, ActionError> {
+    let names: Vec<String> = installed_packages(work.paths, &Packages::NAMES)?
+        .into_keys()
+        .collect();
+    let version = match packages {
+        Some(packages) => {
+            add_source(work.paths, packages)?;
+            update(work, packages).await?;
+            offered(work, packages).await?;
+            packages.version.clone()
+        }
+        None => {
+            run_alone(work, &apt("apt-get", LISTS_WITHIN).arg("update")).await??;
+            let list = Command::new("apt-cache", TOOL_WITHIN).args(["madison", "kubelet"]);
+            let mut offered = versions(&work.tools.run(list).await?.text()?)
+                .into_values()
+                .flatten();
+            offered.find(|version| version.starts_with(&format!("{kubernetes}-"))).ok_or_else(|| ActionError::unexpected(
+      format!("the package kubelet {kubernetes} in this host's repositories"), "no such version",
+      "each minor version has its own repository: change it in /etc/apt/sources.list.d"))?
+        }
+    };
+    let wanted: Vec<String> = names
+        .iter()
+        .map(|name| format!("{name}={version}"))
+        .collect();
+    let download = apt("apt-get", INSTALL_WITHIN).args(UPGRADE).args([
+        "--yes",
+        "--quiet",
+        "--download-only",
+        "install",
+    ]);
+    unattended(work, download.args(&wanted)).await?;
+    Ok(wanted)
+}
+
+/// Installs what [`download`] has returned, and holds it.
+pub(super) async fn upgrade(work: &Work<'_>, wanted: &[String]) -> Result<(), ActionError> {
+    finish_what_was_begun(work).await?;
+    install_now(work, &UPGRADE, wanted.to_vec()).await?;
+    let names = wanted
+        .iter()
+        .filter_map(|package| package.split('=').next());
+    unattended(
+        work,
+        Command::new("apt-mark", TOOL_WITHIN)
+            .arg("hold")
+            .args(names),
+    )
+    .await
+}
+
+fn add_source(paths: &Paths, packages: &Packages) -> Result<(), ActionError> {
+    for (place, text) in [(KEY, &packages.key), (SOURCE, &source(packages))] {
+        durable::write_if_different(&paths.at(place), text.as_bytes(), 0o644)?;
+    }
+    Ok(())
 }
 
 /// Ensures that a package of the distribution is installed, in any version.
 pub(super) async fn of_the_distribution(work: &Work<'_>, name: &str) -> Result<(), ActionError> {
     finish_what_was_begun(work).await?;
     known_to_apt(work, name).await?;
-    install_now(work, vec![name.to_owned()]).await
+    install_now(work, &[], vec![name.to_owned()]).await
 }
 
-async fn install_now(work: &Work<'_>, wanted: Vec<String>) -> Result<(), ActionError> {
+async fn install_now(
+    work: &Work<'_>,
+    options: &[&str],
+    wanted: Vec<String>,
+) -> Result<(), ActionError> {
     work.progress.say(format!("installs {}", wanted.join(" ")));
     let keep = KEEP.map(|option| format!("Dpkg::Options::={option}"));
     let install = apt("apt-get", INSTALL_WITHIN)
         .args(keep.iter().flat_map(|option| ["-o", option.as_str()]))
+        .args(options)
         .args(["--yes", "--quiet", "install"])
         .args(wanted);
     unattended(work, install).await

@@ -65,6 +65,7 @@ impl Act for state::Reset {
         hosts_file::ensure(work.paths, &[].into())?;
         guarded::lift(work).await?;
         restore::forget(work).await?;
+        super::upgrade::forget(work.paths)?;
         backups_scheduled::remove(work).await?;
         durable::remove(&work.paths.run(facts::REHEARSAL))?;
         // The data is archived, so the kubelet may start without it.

@@ -212,6 +212,7 @@ impl Act for state::RestoreFinished {
         if self.restarts_kubelet && units.contains_key("kubelet") {
             work.systemctl(&["try-restart", "kubelet.service"]).await?;
         }
+        super::pod_subnet::follow(work).await?;
         record(work, &self.restore, RestorePhase::Finished, false)
     }
 }

@@ -21,6 +21,7 @@ mod held;
 mod homes;
 mod kubelet;
 pub(crate) mod machine;
+pub(crate) mod maintenance;
 mod manifests;
 mod metrics;
 mod node_images;
@@ -36,7 +37,7 @@ use std::{collections::BTreeMap, future::Future, time::Duration};
 use quorate_plan::{
     Missing, Seen,
     observation::{
-        EtcdData, Founding, HostFacts, HostMark, HostReport, Look, MemberMark, Rehearsal,
+        EtcdData, Founding, HostFacts, HostMark, HostReport, Look, MemberMark, Rehearsal, StaticPod,
     },
     rehearsal::FILES,
 };
@@ -117,6 +118,7 @@ pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Hea
         held_mounts,
         backups,
         restore,
+        maintenance,
     ) = tokio::join!(
         Box::pin(files(paths, binary)),
         etcd_volume::look(paths, &tools, look.etcd_device.as_ref()),
@@ -137,6 +139,7 @@ pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Hea
         blocking("mounts below the kubelet's folder", paths, held::look),
         blocking("scheduled backups", paths, backups::look),
         blocking("the last restore", paths, backups::restore),
+        blocking("upgrades and maintenance", paths, maintenance::look),
     );
     let etcd = static_pods::with_cause(etcd, &static_pods, "etcd");
     let api = static_pods::with_cause(api, &static_pods, "kube-apiserver");
@@ -190,6 +193,7 @@ pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Hea
             sharing,
             backups,
             restore,
+            maintenance,
         },
         etcd,
         api,
@@ -227,6 +231,12 @@ pub(crate) async fn report_for_planning(
     }
     machine::tell_time(&mut report.facts.machine);
     report
+}
+
+/// Whether the control plane's static pods run now.
+pub(crate) async fn static_pods(paths: &Paths, tools: &Tools) -> Seen<BTreeMap<String, StaticPod>> {
+    let pods = blocking("static pod manifests", paths, manifests::look).await;
+    static_pods::look(paths, tools, &manifests::known(&pods, &FILES)).await
 }
 
 /// Facts that only come from files and `/proc`.

@@ -3,6 +3,8 @@
 //! kubeadm has its own bugs in joins: it promotes a learner that did not start, or gives up on one that was promoted. They are in phases of
 //! `kubeadm join` that Quorate does not run, because it calls etcd itself.
 
+use crate::version::Version;
+
 /// The planned membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doing {
@@ -57,7 +59,7 @@ const KNOWN_BAD: [KnownBad; 3] = [
 
 /// The bug of this version that affects that change. `None`: none is known.
 pub(crate) fn known_bad(component: &str, version: &str, doing: Doing) -> Option<&'static str> {
-    let version = parse(version)?;
+    let Version(version) = Version::parse(version)?;
     KNOWN_BAD
         .iter()
         .find(|bad| {
@@ -68,15 +70,6 @@ pub(crate) fn known_bad(component: &str, version: &str, doing: Doing) -> Option<
             bad.component == component && concerns && (bad.first..=bad.last).contains(&version)
         })
         .map(|bad| bad.why)
-}
-
-/// Parses the major, minor and patch version. Suffixes (`-0`, `+git`) are ignored.
-fn parse(version: &str) -> Option<[u32; 3]> {
-    let mut parts = version
-        .trim_start_matches('v')
-        .split(['.', '-', '+'])
-        .map(|part| part.parse().ok());
-    Some([parts.next()??, parts.next()??, parts.next()??])
 }
 
 #[cfg(test)]

@@ -39,6 +39,8 @@ impl Intent {
             Goal::KeepOldAddress
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
+            | Goal::Maintain { .. }
+            | Goal::Upgrade { .. }
             | Goal::ScheduleBackups { .. }
             | Goal::Restore { .. }
             | Goal::Converge

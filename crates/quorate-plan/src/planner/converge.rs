@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use super::{Draft, backups, preflight};
 use crate::{
-    Intent, NodeName, Observation, Planning, Refusal, Spec,
+    Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
     change::Change,
     kubeadm::{ClusterSettings, Peer},
     observation::{Founding, Power},
@@ -159,7 +159,10 @@ impl<'a> Convergence<'a> {
         leaves: Reason,
     ) -> Result<Self, Refusal> {
         let spec = &intent.spec;
-        situation::unchanged(spec, seen)?;
+        match intent.goal {
+            Goal::Upgrade { .. } => situation::unchanged_but_version(spec, seen)?,
+            _ => situation::unchanged(spec, seen)?,
+        }
         Ok(Self {
             intent,
             spec,
@@ -341,6 +344,17 @@ impl<'a> Convergence<'a> {
             steps.extend(self.target(node, target, Reason::Ready));
         }
         draft.stage(self.seen, "Send traffic to ready API servers", None, steps);
+    }
+
+    /// The steps that send traffic to one node.
+    pub(super) fn backend_steps(&self, first: &NodeName, node: &NodeName) -> Vec<Step> {
+        let target = |node, instance| InfraState::Target { node, instance };
+        let backends = self
+            .balancers()
+            .map(|balancer| self.backend(balancer, first, node));
+        backends
+            .chain(self.target(node, target, Reason::Ready))
+            .collect()
     }
 
     fn backend(&self, balancer: &NodeName, first: &NodeName, node: &NodeName) -> Step {

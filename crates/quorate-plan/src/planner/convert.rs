@@ -121,6 +121,8 @@ impl<'a> Foreign<'a> {
                 | Goal::KeepOldAddress
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
+                | Goal::Maintain { .. }
+                | Goal::Upgrade { .. }
                 | Goal::ScheduleBackups { .. }
                 | Goal::Restore { .. }
                 | Goal::Repair => workers_away(intent, seen).into_keys().collect(),

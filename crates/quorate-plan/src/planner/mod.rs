@@ -1,5 +1,5 @@
 //! Plans the steps from the observed state to the wanted one. Each goal has its own file ([`converge`], [`replace`], [`remove`], [`repair`],
-//! [`convert`], [`unconvert`], [`old_address`], [`certificates`], [`reboot`], [`backups`], [`restore`]), and they share stages: [`converge`] has the joins, [`leaving`] the removals, and [`exchange`] the
+//! [`convert`], [`unconvert`], [`old_address`], [`certificates`], [`maintain`], [`upgrade`], [`backups`], [`restore`]), and they share stages: [`converge`] has the joins, [`leaving`] the removals, and [`exchange`] the
 //! order of both. Start at [`plan`].
 
 mod alarms;
@@ -11,15 +11,18 @@ mod convert;
 mod emptied;
 mod exchange;
 mod leaving;
+mod maintain;
 mod old_address;
 mod preflight;
-mod reboot;
 mod records;
 mod remove;
+mod remove_worker;
 mod repair;
 mod replace;
 mod restore;
+mod rolling;
 mod unconvert;
+mod upgrade;
 
 pub use convert::adoption;
 
@@ -41,7 +44,9 @@ use crate::{
 /// A planner lists every stage from empty hosts to the goal, in order. Steps whose [`Step::status`] is reached are left out. So after any part of a
 /// plan, planning again results in exactly the rest.
 pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
-    if let Some(refusal) = restore::in_the_way(intent, seen) {
+    if let Some(refusal) =
+        restore::in_the_way(intent, seen).or_else(|| upgrade::in_the_way(intent, seen))
+    {
         let mut draft = Draft::default();
         draft.refuse(refusal);
         return draft.finish();
@@ -61,7 +66,19 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
         Goal::RenewCertificates { nodes, within_days } => {
             certificates::renew(intent, seen, nodes, *within_days)
         }
-        Goal::Reboot { boots } => reboot::plan(intent, seen, boots),
+        Goal::Reboot { boots, parallel } => {
+            maintain::plan(intent, seen, boots, *parallel, None, true)
+        }
+        Goal::Maintain {
+            boots,
+            parallel,
+            command,
+            reboot,
+        } => maintain::plan(intent, seen, boots, *parallel, Some(command), *reboot),
+        Goal::Upgrade {
+            pause_after,
+            parallel,
+        } => upgrade::plan(intent, seen, pause_after.as_ref(), *parallel),
         Goal::ScheduleBackups { schedule } => backups::schedule(intent, seen, schedule.as_ref()),
         Goal::Restore { restore, backup } => restore::plan(intent, seen, restore, backup),
     };

@@ -193,6 +193,8 @@ fn made_here(intent: &Intent, seen: &Observation) -> bool {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Maintain { .. }
+        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Repair => matches!(situation::adopted(&intent.spec, seen), Ok(None)),
     }

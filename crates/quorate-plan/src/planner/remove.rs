@@ -1,8 +1,8 @@
-//! Removes one member that the file no longer names, and changes nothing else.
+//! Removes one member or worker that the file no longer names, and changes nothing else.
 
 use std::collections::BTreeSet;
 
-use super::{Draft, converge::Convergence, leaving::Leaver};
+use super::{Draft, converge::Convergence, leaving::Leaver, remove_worker};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     health::member_of,
@@ -35,6 +35,14 @@ fn draft_removal(
     let quorum = convergence.quorum()?;
     let first = convergence.remover(&[node.clone()].into())?;
     let member = member_of(intent, &quorum, node).map(|id| (id, &quorum.members[&id]));
+    if member.is_none()
+        && let Ok(Some(api)) = seen.api()
+        && let Some(object) = api.nodes.get()?.get(node)
+        && !object.control_plane
+        && !remove_worker::has_etcd_data(seen, node)
+    {
+        return remove_worker::add(&convergence, draft, &first, node, object);
+    }
     let leavers = match member {
         Some((id, member)) => {
             if !member.learner {

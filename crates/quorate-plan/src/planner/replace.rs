@@ -223,7 +223,7 @@ fn starts(convergence: &Convergence<'_>, draft: &mut Draft, node: &NodeName) -> 
 
 /// # Errors
 /// [`Refusal::BundleVersion`].
-fn fitting_bundle(intent: &Intent) -> Result<(), Refusal> {
+pub(super) fn fitting_bundle(intent: &Intent) -> Result<(), Refusal> {
     if intent.bundle.kubernetes == intent.spec.kubernetes {
         return Ok(());
     }

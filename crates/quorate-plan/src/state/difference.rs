@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    observation::HostFacts,
+    observation::{HostFacts, UpgradePart},
     restore::{Restore, RestorePhase},
     seen::Missing,
 };
@@ -70,6 +70,17 @@ impl Differences {
             Some(unit) if unit.active => {}
             Some(unit) => self.note(format_args!("unit {name}"), "active", &unit.state),
             None => self.note(format_args!("unit {name}"), "active", "not installed"),
+        }
+        Ok(())
+    }
+
+    /// Notes if the host has begun to replace this part, and has not seen it healthy since.
+    pub(super) fn verified(&mut self, facts: &HostFacts, part: UpgradePart) -> Result<(), Missing> {
+        if facts
+            .upgrade()?
+            .is_some_and(|record| record.unverified == Some(part))
+        {
+            self.note("the new version", "healthy", "not verified yet");
         }
         Ok(())
     }

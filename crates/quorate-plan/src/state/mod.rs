@@ -2,6 +2,7 @@
 //! (`ensure/` in `quorate-node`), and so does the simulated cluster (`world/` in `quorate-testkit`): each implements one trait for the same types.
 //! Start at [`EndState`].
 
+mod addons_upgraded;
 mod api;
 mod authority;
 mod backed_up;
@@ -24,6 +25,7 @@ mod configuration_restored;
 mod connections;
 mod control_plane;
 mod control_plane_stopped;
+mod control_plane_upgraded;
 mod difference;
 mod dns_spread;
 mod drained;
@@ -37,9 +39,11 @@ mod keepalived;
 mod kubeconfigs;
 mod kubeconfigs_restored;
 mod kubelet;
+mod kubelet_upgraded;
 mod leader_moved;
 mod learner;
 mod load_balancer;
+mod maintained;
 mod manifests_rendered;
 mod marked_existing;
 mod member_removed;
@@ -65,6 +69,8 @@ mod shared_address_peer_removed;
 mod shared_address_removed;
 mod tokens_deleted;
 mod uncordoned;
+mod upgrade_finished;
+mod upgrade_staged;
 mod uploaded_certs_deleted;
 mod voter;
 mod worker;
@@ -140,6 +146,16 @@ pub enum Needed {
 }
 
 impl Needed {
+    /// The permit to interrupt a host, if its member votes together with others.
+    fn to_interrupt(node: &Peer, votes: bool) -> Self {
+        match votes {
+            true => Self::Exactly(Change::Interrupt {
+                node: node.name.clone(),
+            }),
+            false => Self::None,
+        }
+    }
+
     /// Whether a permit for `change` is sufficient.
     pub fn covers(&self, change: &Change) -> bool {
         match self {
@@ -215,6 +231,7 @@ pub enum Role {
 macro_rules! host_states {
     ($call:ident) => {
         $call! {
+            addons_upgraded::AddonsUpgraded = "addonsUpgraded",
             authority::Authority = "authority",
             backed_up::BackedUp = "backedUp",
             backend::Backend = "backend",
@@ -235,6 +252,7 @@ macro_rules! host_states {
             configuration_restored::ConfigurationRestored = "configurationKept",
             control_plane::ControlPlane = "controlPlane",
             control_plane_stopped::ControlPlaneStopped = "controlPlaneGone",
+            control_plane_upgraded::ControlPlaneUpgraded = "controlPlaneUpgraded",
             dns_spread::DnsSpread = "dnsSpread",
             drained::Drained = "drained",
             endpoint_removed::EndpointRemoved = "endpointGone",
@@ -246,9 +264,11 @@ macro_rules! host_states {
             kubeconfigs::Kubeconfigs = "kubeconfigs",
             kubeconfigs_restored::KubeconfigsRestored = "kubeconfigsKept",
             kubelet::Kubelet = "kubelet",
+            kubelet_upgraded::KubeletUpgraded = "kubeletUpgraded",
             leader_moved::LeaderMoved = "leaderMoved",
             learner::Learner = "learner",
             load_balancer::LoadBalancer = "balancer",
+            maintained::Maintained = "maintained",
             manifests_rendered::ManifestsRendered = "rehearsed",
             marked_existing::MarkedExisting = "markedExisting",
             member_removed::MemberRemoved = "memberGone",
@@ -274,6 +294,8 @@ macro_rules! host_states {
             shared_address_removed::SharedAddressRemoved = "sharedAddressGone",
             tokens_deleted::TokensDeleted = "tokensGone",
             uncordoned::Uncordoned = "uncordoned",
+            upgrade_finished::UpgradeFinished = "upgradeFinished",
+            upgrade_staged::UpgradeStaged = "upgradeStaged",
             uploaded_certs_deleted::UploadedCertsDeleted = "uploadedCertsGone",
             voter::Voter = "voter",
             worker::Worker = "worker",

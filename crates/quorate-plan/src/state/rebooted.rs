@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, kubeadm::Peer};
+use crate::{NodeName, Observation, kubeadm::Peer};
 
 /// The host has booted since it had this boot ID.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -29,12 +29,7 @@ impl EndState for Rebooted {
         Profile {
             // Some servers test their memory and disks for several minutes.
             limit_s: 1200,
-            change: match self.votes {
-                true => Needed::Exactly(Change::Interrupt {
-                    node: self.node.name.clone(),
-                }),
-                false => Needed::None,
-            },
+            change: Needed::to_interrupt(&self.node, self.votes),
             host: Some(&self.node),
             interruption: Interruption::Pods,
             rollback: Rollback::Stays,

@@ -10,7 +10,7 @@ use crate::{NodeName, Observation};
 pub struct Uncordoned {
     /// The node.
     pub node: NodeName,
-    /// The boot ID from before the reboot. A status with it is outdated.
+    /// The boot ID from before the reboot. A status with it is outdated. Empty: there was no reboot.
     pub not_boot: String,
 }
 

@@ -20,6 +20,8 @@ pub(super) fn converts(intent: &Intent) -> bool {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Maintain { .. }
+        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Restore { .. }
         | Goal::Converge
@@ -107,19 +109,7 @@ pub(super) fn founded_by_its_owner(
             manifest.proxies.clone_from(&adopted.proxies);
         }
     }
-    let images: BTreeSet<String> = approved
-        .steps()
-        .filter_map(|step| match &step.ensure {
-            Ensure::Host(HostState::Images(state::Images {
-                images,
-                of: Some(_),
-                ..
-            })) => Some(images),
-            _ => None,
-        })
-        .flatten()
-        .cloned()
-        .collect();
+    let images = inherited_images(approved);
     if !images.is_empty() {
         world.runs_images(&original, &images);
     }
@@ -171,16 +161,7 @@ fn owners_settings(approved: &Plan) -> Option<(&ClusterSettings, &Adopted)> {
 pub(super) fn existed(world: &mut World, earlier: &Intent, approved: &Plan) -> Result<(), String> {
     let owners = owners_settings(approved);
     world.others_with_endpoint(owners.map(|(_, adopted)| adopted));
-    if let Some((settings, adopted)) = owners {
-        for node in world.ready() {
-            let disk = &mut world.machine_mut(&node).disk;
-            disk.kubelet = settings.kubelet();
-            let components = disk.manifests.iter_mut();
-            for (_, manifest) in components.filter(|(name, _)| *name != "etcd") {
-                manifest.proxies.clone_from(&adopted.proxies);
-            }
-        }
-    }
+    learn(world, approved);
     match takes_over(approved) {
         true => Ok(()),
         false => grow(world, earlier),
@@ -202,6 +183,53 @@ pub(super) fn stay_away(world: &mut World, approved: &Plan) {
         {
             now.over = Duration::from_secs(rule.remember_s);
             now.callers.clear();
+        }
+    }
+}
+
+/// The images that new nodes get from the existing ones.
+fn inherited_images(approved: &Plan) -> BTreeSet<String> {
+    approved
+        .steps()
+        .filter_map(|step| match &step.ensure {
+            Ensure::Host(HostState::Images(state::Images {
+                images,
+                of: Some(_),
+                ..
+            })) => Some(images),
+            _ => None,
+        })
+        .flatten()
+        .cloned()
+        .collect()
+}
+
+/// Gives an existing cluster the settings and images that this plan reveals. The plan that took it over had none of them.
+pub(super) fn learn(world: &mut World, approved: &Plan) {
+    let Some((settings, adopted)) = owners_settings(approved) else {
+        return;
+    };
+    let images = inherited_images(approved);
+    for node in world.ready() {
+        if world.machine(&node).disk.components.is_some() {
+            continue;
+        }
+        if let Some(config) = world.kube_mut(&node).and_then(|kube| kube.kubeadm.as_mut()) {
+            config.adopted = Some(Box::new(adopted.clone()));
+        }
+        if !images.is_empty() {
+            world.runs_images(&node, &images);
+        }
+        let machine = world.machine_mut(&node);
+        machine.hardware.kind = settings.kind;
+        machine.disk.kubelet = settings.kubelet();
+        for (_, manifest) in machine
+            .disk
+            .manifests
+            .iter_mut()
+            .filter(|(name, _)| *name != "etcd")
+        {
+            manifest.proxies.clone_from(&adopted.proxies);
         }
     }
 }

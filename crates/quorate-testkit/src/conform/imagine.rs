@@ -137,6 +137,9 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
     name_members(&mut world, approved);
     let_die(&mut world, approved);
     foreign::stay_away(&mut world, approved);
+    if !world.foreign {
+        foreign::learn(&mut world, approved);
+    }
     grow_old(&mut world, approved);
     world.settle();
     let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();

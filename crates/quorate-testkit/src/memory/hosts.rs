@@ -76,15 +76,20 @@ pub(super) fn operator(
         fell_asleep: Notify::new(),
         woken: Notify::new(),
     });
-    let seams = Seams::of(
-        process.operator.clone(),
-        MemoryHosts(process.clone()),
-        MemoryInfra(process.clone()),
-    );
-    (seams, OperatorHandle(process))
+    let handle = OperatorHandle(process);
+    (handle.seams(), handle)
 }
 
 impl OperatorHandle {
+    /// New connections of this process.
+    pub fn seams(&self) -> Seams<MemoryHosts, MemoryInfra> {
+        Seams::of(
+            self.0.operator.clone(),
+            MemoryHosts(self.0.clone()),
+            MemoryInfra(self.0.clone()),
+        )
+    }
+
     /// Waits until a fault has killed the process. The test then has to drop its run.
     pub async fn killed(&self) {
         while !self.0.dead.get() {

@@ -318,6 +318,8 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Maintain { .. }
+        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Restore { .. } => voters.iter().eq(intent.spec.control_plane.keys()),
         Goal::Unconvert => voters.len() == 1,
@@ -376,6 +378,8 @@ fn is_tidy(
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Maintain { .. }
+        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Restore { .. } => true,
         Goal::Repair => {

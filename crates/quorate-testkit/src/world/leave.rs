@@ -303,6 +303,7 @@ impl World {
         machine.disk.founding = None;
         machine.disk.backups = None;
         machine.disk.restore = None;
+        machine.disk.maintenance.upgrade = None;
         machine.disk.rehearsed = None;
         machine.disk.pki = Pki::default();
         if let Some(volume) = &mut machine.volume

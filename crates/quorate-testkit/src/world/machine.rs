@@ -9,8 +9,8 @@ use std::{
 use quorate_plan::{
     Claim, Fence, MemberId, NodeName,
     observation::{
-        Balancer, Cgroup, Components, Founding, HostMark, Kubelet, MachineKind, Manifest,
-        MemberMark, Pki, Power, Rehearsal, Sharing,
+        Balancer, Cgroup, Components, Founding, HostMark, Kubelet, MachineKind, Maintenance,
+        Manifest, MemberMark, Pki, Power, Rehearsal, Sharing,
     },
     restore::RestoreRecord,
     schedule::ScheduledBackups,
@@ -161,6 +161,8 @@ pub struct Disk {
     pub backups: Option<Box<ScheduledBackups>>,
     /// The record of the last restore.
     pub restore: Option<Box<RestoreRecord>>,
+    /// Upgrades and maintenance commands.
+    pub maintenance: Maintenance,
 }
 
 /// etcd's data directory. It records permanently which member of which cluster it belongs to.

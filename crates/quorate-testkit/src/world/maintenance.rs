@@ -1,10 +1,15 @@
-//! The effects of the end states that reboot nodes.
+//! The effects of the end states that maintain, reboot and upgrade nodes.
 
-use quorate_plan::{NodeName, state};
+use quorate_plan::{
+    NodeName,
+    observation::{UpgradePart, UpgradeRecord},
+    rehearsal::FILES,
+    state,
+};
 
 use super::{
     World,
-    act::{Applied, Effect, not_yet},
+    act::{Applied, Effect, failed, not_yet},
     gate::Contents,
 };
 
@@ -32,8 +37,129 @@ impl Effect for state::Uncordoned {
 
 impl Effect for state::Rebooted {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        world.machine_mut(node).disk.maintenance.reboot_required = false;
         world.power_off(node);
         world.power_on(node);
+        Ok(())
+    }
+}
+
+impl Effect for state::Maintained {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        if self.command.words == ["false"] {
+            return Err(failed("the command failed"));
+        }
+        let maintenance = &mut world.machine_mut(node).disk.maintenance;
+        maintenance.reboot_required |= self.command.words == ["touch", "/run/reboot-required"];
+        maintenance.completed = Some(self.command.id);
+        Ok(())
+    }
+}
+
+impl Effect for state::UpgradeStaged {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let disk = &mut world.machine_mut(node).disk;
+        if !disk.bundles.contains(&self.bundle) {
+            return Err(failed("the bundle is not on the host"));
+        }
+        disk.images.extend(
+            disk.claim
+                .iter()
+                .flat_map(|claim| claim.intent.bundle.images.values().cloned()),
+        );
+        disk.maintenance.upgrade = Some(UpgradeRecord {
+            version: self.version,
+            bundle: self.bundle,
+            has_upgraded: false,
+            unverified: None,
+        });
+        Ok(())
+    }
+}
+
+/// Records that a part is being replaced, or with `None` that it is healthy. Returns whether that is news.
+fn record(
+    world: &mut World,
+    node: &NodeName,
+    unverified: Option<UpgradePart>,
+) -> Result<bool, super::act::ActError> {
+    let upgrade = world.machine_mut(node).disk.maintenance.upgrade.as_mut();
+    let upgrade = upgrade.ok_or_else(|| failed("no upgrade is staged"))?;
+    upgrade.has_upgraded |= unverified.is_none();
+    Ok(std::mem::replace(&mut upgrade.unverified, unverified) != unverified)
+}
+
+impl Effect for state::ControlPlaneUpgraded {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        if record(world, node, Some(UpgradePart::ControlPlane))? {
+            let machine = world.machine_mut(node);
+            let bundled = machine
+                .disk
+                .claim
+                .as_ref()
+                .map(|claim| claim.intent.bundle.images.clone())
+                .unwrap_or_default();
+            for name in FILES {
+                let manifest = machine
+                    .disk
+                    .manifests
+                    .get_mut(name)
+                    .ok_or_else(|| failed("a manifest is missing"))?;
+                let (repository, _) = manifest.image.rsplit_once(':').unwrap_or_default();
+                match bundled
+                    .get(name)
+                    .filter(|image| image.starts_with(repository))
+                {
+                    Some(image) => manifest.image.clone_from(image),
+                    None if name == "etcd" => {}
+                    None => manifest.image = format!("{repository}:v{}", self.version),
+                }
+                machine.memory.pods.remove(name);
+            }
+        }
+        world
+            .api_ready(node)
+            .ok_or_else(|| not_yet("the API server is not ready"))?;
+        record(world, node, None).map(drop)
+    }
+}
+
+impl Effect for state::AddonsUpgraded {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let config = world.own_kube(node)?.kubeadm.as_mut();
+        config
+            .ok_or_else(|| failed("there is no kubeadm-config"))?
+            .kubernetes = self.version;
+        Ok(())
+    }
+}
+
+impl Effect for state::KubeletUpgraded {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        if record(world, node, Some(UpgradePart::Kubelet))? {
+            if let Some(components) = self.components {
+                components.apply(world, node, None)?;
+            }
+            world
+                .machine_mut(node)
+                .disk
+                .kubernetes
+                .clone_from(&self.version);
+        }
+        let mut objects = world
+            .clusters
+            .values()
+            .filter_map(|cluster| cluster.kube.nodes.get(node));
+        if !objects.any(|object| object.ready && object.kubelet == self.version) {
+            return Err(not_yet("the new kubelet has not reported"));
+        }
+        record(world, node, None).map(drop)
+    }
+}
+
+impl Effect for state::UpgradeFinished {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        world.machine_mut(node).disk.maintenance.upgrade = None;
         Ok(())
     }
 }

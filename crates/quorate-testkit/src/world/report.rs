@@ -98,6 +98,7 @@ impl World {
             dns: Seen::now(self.dns.map(|dns| self.dns_sight(node, dns))),
             listening: Seen::now(listening(machine)),
             conversion: Seen::now(self.conversion_of(node)),
+            maintenance: Seen::now(disk.maintenance.clone()),
             old_address: Seen::now(disk.foreign.old_address.clone()),
             sharing: Seen::now(self.sharing(node)),
             backups: Seen::now(disk.backups.clone()),

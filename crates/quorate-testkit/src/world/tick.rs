@@ -415,11 +415,12 @@ impl World {
                     pressures: BTreeSet::new(),
                     control_plane: false,
                     tainted: false,
-                    kubelet: version,
+                    kubelet: String::new(),
                     addresses: [address].into(),
                     heartbeat: None,
                 });
                 kube.silent_since.remove(node);
+                object.kubelet = version;
                 object.ready = networked;
                 object.reason = if networked {
                     String::new()

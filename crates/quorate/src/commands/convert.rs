@@ -41,7 +41,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with_all = ["pause_after", "undo"])]
     retire_old_endpoint: bool,
     /// How long the old address must be unused before it is blocked: longer than the interval of your rarest client, such as a nightly job.
-    #[arg(long, value_name = "DURATION", default_value = "24h", requires = "retire_old_endpoint", value_parser = seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "24h", requires = "retire_old_endpoint", value_parser = crate::args::seconds)]
     quiet_for: u64,
     /// Revert --retire-old-endpoint: all clients may use the old address again.
     #[arg(long, conflicts_with_all = ["pause_after", "undo", "retire_old_endpoint"])]
@@ -52,27 +52,6 @@ pub struct Arguments {
     pause_after: Option<Landmark>,
     #[command(flatten)]
     backup: BackupArgument,
-}
-
-/// Parses a duration in whole seconds, minutes, hours or days: `90s`, `10m`, `24h`, `7d`. At least a second, at most a year.
-fn seconds(text: &str) -> Result<u64, String> {
-    let expected = || "expected a time like 90s, 10m, 24h or 7d, at most 365d".to_owned();
-    let (number, unit) = text
-        .split_at_checked(text.len().saturating_sub(1))
-        .ok_or_else(expected)?;
-    let unit = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 86_400,
-        _ => return Err(expected()),
-    };
-    let number: u64 = number.parse().map_err(|_| expected())?;
-    let seconds = number.checked_mul(unit).ok_or_else(expected)?;
-    (1..=365 * 86_400)
-        .contains(&seconds)
-        .then_some(seconds)
-        .ok_or_else(expected)
 }
 
 impl Arguments {
@@ -142,7 +121,7 @@ pub(super) fn say_where_the_way_back_ends(goal: &Goal, console: &mut Console) {
         | Goal::RetireOldAddress { .. }
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
-        | Goal::Reboot { .. } | Goal::ScheduleBackups { .. } | Goal::Restore { .. }
+        | Goal::Reboot { .. } | Goal::Maintain { .. } | Goal::Upgrade { .. } | Goal::ScheduleBackups { .. } | Goal::Restore { .. }
         | Goal::Converge
         | Goal::Replace { .. }
         | Goal::Remove { .. }
@@ -155,7 +134,7 @@ mod tests {
     #[test]
     fn times_are_whole_and_bounded() {
         for (text, expected) in [("90s", 90), ("10m", 600), ("24h", 86_400), ("7d", 604_800)] {
-            assert_eq!(super::seconds(text), Ok(expected));
+            assert_eq!(crate::args::seconds(text), Ok(expected));
         }
         for wrong in [
             "",
@@ -169,7 +148,7 @@ mod tests {
             "99999999999999999999d",
             "1é",
         ] {
-            super::seconds(wrong).unwrap_err();
+            crate::args::seconds(wrong).unwrap_err();
         }
     }
 }

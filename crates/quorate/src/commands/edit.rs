@@ -18,6 +18,10 @@ pub(super) fn still_wanted(cluster: &ClusterFile, node: &NodeName) -> Result<Fai
         format!("the cluster file still names {node}: nothing was changed"),
     );
     let again = format!("then run `quorate remove {node}` again");
+    if spec.workers.contains_key(node) {
+        failure.causes = quoted(&cluster.path, &text, &lines_naming(&text, node));
+        return Ok(failure.hint(format!("take {node} out of `workers`; {again}")));
+    }
     if let Provider::Terraform { .. } = spec.provider {
         return Ok(failure.hint(format!(
             "Terraform manages the hosts: set `{{ leaving = true }}` for {node} in its `masters` and run `terraform apply`; {again}"
@@ -26,7 +30,7 @@ pub(super) fn still_wanted(cluster: &ClusterFile, node: &NodeName) -> Result<Fai
     if !spec.control_plane.contains_key(node) {
         failure.causes = quoted(&cluster.path, &text, &lines_naming(&text, node));
         return Ok(failure.hint(format!(
-            "{node} is not a control-plane node: this command removes only those"
+            "{node} is a load balancer host: this command removes only nodes"
         )));
     }
     let masters = spec.control_plane.len();

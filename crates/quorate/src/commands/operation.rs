@@ -101,7 +101,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     }
     let judged = assess(intent, &seen);
     let paint = console.paint_out();
-    console.data(&assessment::verdict(intent, &judged, paint))?;
+    console.data(&assessment::verdict(intent, &seen, &judged, paint))?;
     console.data(&assessment::trouble(&judged, paint))?;
     match assessment::exit(judged.health) {
         Exit::Done => Ok(()),

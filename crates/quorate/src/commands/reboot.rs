@@ -1,13 +1,14 @@
 //! `quorate reboot`: reboots nodes one after the other.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use quorate_base::escape;
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent, NodeName};
+use quorate_plan::{Goal, Intent};
 
-use super::verb;
+use super::{
+    nodes::{NodesArgument, ParallelArgument},
+    verb,
+};
 use crate::{
     console::Console,
     exit::Exit,
@@ -27,12 +28,10 @@ Examples:
   quorate reboot --all -f demo.yaml
   quorate reboot --all -n                   only show the plan")]
 pub struct Arguments {
-    /// The nodes: control-plane nodes and workers.
-    #[arg(required_unless_present = "all", conflicts_with = "all")]
-    nodes: Vec<NodeName>,
-    /// All control-plane nodes, then all workers.
-    #[arg(long)]
-    all: bool,
+    #[command(flatten)]
+    nodes: NodesArgument,
+    #[command(flatten)]
+    parallel: ParallelArgument,
     #[command(flatten)]
     verb: verb::VerbArguments,
 }
@@ -50,27 +49,11 @@ pub async fn run(
     verb.check("reboot", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
-    let spec = &cluster.spec;
-    let known: BTreeSet<&NodeName> = spec
-        .control_plane
-        .keys()
-        .chain(spec.workers.keys())
-        .collect();
-    if let Some(other) = arguments.nodes.iter().find(|node| !known.contains(node)) {
-        return Err(
-            Failure::usage(format!("{other} is no node of this cluster")).hint(
-                "`quorate hosts` lists the hosts; load balancer hosts can be rebooted one by one",
-            ),
-        );
-    }
-    let nodes: BTreeSet<NodeName> = match arguments.all {
-        true => known.into_iter().cloned().collect(),
-        false => arguments.nodes.iter().cloned().collect(),
-    };
+    let nodes = arguments.nodes.of(&cluster.spec)?;
     let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
-    let goal = Goal::reboot(&nodes, &seen)
+    let goal = Goal::reboot(&nodes, arguments.parallel.workers, &seen)
         .map_err(|missing| Failure::new(Exit::Unseen, escape::text(&missing.to_string())))?;
     let intent = Intent { goal, ..intent };
     verb::run(verb, &cluster, &intent, &world, console, reach).await

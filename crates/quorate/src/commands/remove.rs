@@ -1,4 +1,4 @@
-//! `quorate remove`: removes a control-plane node that is no longer in the cluster file. Changes nothing else.
+//! `quorate remove`: removes a node that is no longer in the cluster file. Changes nothing else.
 
 use clap::Args;
 use quorate_plan::{Goal, NodeName};
@@ -10,18 +10,19 @@ use crate::{
     reach::{Reach, wanted},
 };
 
-/// Remove a control-plane node that the cluster file no longer names.
+/// Remove a control-plane node or worker that the cluster file no longer names.
 ///
 /// While the file still names the node, `remove` only prints the edit to make. Otherwise etcd's leader moves to another member, load
 /// balancers drain the node, Quorate removes its etcd member and its Node object, and resets the host. Its etcd data is archived, not
-/// deleted. `apply` does the same, together with all other changes in the file. Shows the plan and asks once.
+/// deleted. `apply` does the same, together with all other changes in the file. A worker is drained and reset, and only this command removes it.
+/// Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
   quorate remove cp-5 -f demo.yaml
   quorate remove cp-5 -n                    only show the plan")]
 pub struct Arguments {
-    /// The control-plane node.
+    /// The node.
     node: NodeName,
     #[command(flatten)]
     verb: verb::VerbArguments,
@@ -41,6 +42,8 @@ pub async fn run(
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
     if cluster.spec.machine(node).is_some() {
+        // The next run needs its address, which the file will no longer have.
+        crate::known::remember(&cluster, &cluster.intent_for_looking()?)?;
         return Err(edit::still_wanted(&cluster, node)?);
     }
     let goal = Goal::Remove { node: node.clone() };

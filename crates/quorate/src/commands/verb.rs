@@ -23,12 +23,12 @@ pub(super) struct VerbArguments {
     pub(super) file: FileArgument,
     /// Show the plan and change nothing.
     #[arg(short = 'n', long)]
-    plan_only: bool,
+    pub(super) plan_only: bool,
     #[command(flatten)]
     how: How,
     /// Do not ask.
     #[arg(long, conflicts_with = "plan_only")]
-    yes: bool,
+    pub(super) yes: bool,
     #[command(flatten)]
     pub(super) accept: AcceptArgument,
 }

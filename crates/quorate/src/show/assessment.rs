@@ -8,6 +8,7 @@ use quorate_plan::{
     assessment::{Assessment, Health},
     observation::EtcdView,
     spec::{BalancerSpec, Role},
+    version::Version,
 };
 use serde::Serialize;
 
@@ -46,7 +47,12 @@ pub struct Status<'a> {
 }
 
 /// The health in a few words, and its consequences.
-pub fn verdict(intent: &Intent, assessment: &Assessment, paint: Paint) -> String {
+pub fn verdict(
+    intent: &Intent,
+    seen: &Observation,
+    assessment: &Assessment,
+    paint: Paint,
+) -> String {
     let name = &intent.spec.name;
     let (style, word) = match assessment.health {
         Health::Healthy => (Style::Good, "healthy"),
@@ -63,8 +69,29 @@ pub fn verdict(intent: &Intent, assessment: &Assessment, paint: Paint) -> String
     let spec = &intent.spec;
     out += &format!(
         "  endpoint: {}, Kubernetes {}\n",
-        spec.endpoint, spec.kubernetes
+        spec.endpoint,
+        served_versions(seen).unwrap_or_else(|| spec.kubernetes.clone())
     );
+    if let Some(version) = seen.upgrading_to(spec) {
+        out += &format!(
+            "  upgrade to {}: unfinished, `quorate upgrade` continues it\n",
+            escape::text(version)
+        );
+    }
+    let asks = |node: &&NodeName| {
+        seen.host(node)
+            .and_then(|facts| facts.maintenance.get())
+            .is_ok_and(|state| state.reboot_required)
+    };
+    let pending: Vec<&str> = seen
+        .hosts
+        .keys()
+        .filter(asks)
+        .map(NodeName::as_str)
+        .collect();
+    if !pending.is_empty() {
+        out += &format!("  reboot required: {}\n", pending.join(", "));
+    }
     if let (Some(voters), Some(healthy)) = (assessment.voters, assessment.healthy_voters) {
         out += &format!("  etcd: {}, {healthy} healthy\n", counted(voters, "voter"));
     }
@@ -122,6 +149,32 @@ pub fn verdict(intent: &Intent, assessment: &Assessment, paint: Paint) -> String
     out
 }
 
+/// The versions of the API servers that respond.
+fn served_versions(seen: &Observation) -> Option<String> {
+    let views = seen
+        .api
+        .values()
+        .filter_map(|view| view.get().ok()?.as_ref());
+    let versions: BTreeSet<Version> = views
+        .filter_map(|view| Version::parse(&view.version))
+        .collect();
+    versions
+        .iter()
+        .map(Version::to_string)
+        .reduce(|older, newer| format!("{older} and {newer}"))
+}
+
+/// The version of a node's kubelet, and that of its API server if it differs.
+fn version(seen: &Observation, node: &NodeName) -> Option<String> {
+    let kubelet = &seen.api().ok()??.nodes.get().ok()?.get(node)?.kubelet;
+    Some(escape::text(&match seen.api_at(node) {
+        Ok(Some(view)) if view.readyz.ready && view.version != *kubelet => {
+            format!("{kubelet}, API {}", view.version)
+        }
+        _ => kubelet.clone(),
+    }))
+}
+
 fn survives(tolerance: usize) -> String {
     match tolerance {
         0 => "no".to_owned(),
@@ -137,7 +190,7 @@ pub fn text(
     paint: Paint,
     columns: Option<usize>,
 ) -> String {
-    let mut out = verdict(intent, assessment, paint);
+    let mut out = verdict(intent, seen, assessment, paint);
     out.push('\n');
     out += &hosts(intent, seen).text(columns);
     if let Some(members) = members(seen) {
@@ -168,7 +221,9 @@ pub fn trouble(assessment: &Assessment, paint: Paint) -> String {
 
 fn hosts(intent: &Intent, seen: &Observation) -> Table {
     let quorum = Quorum::of(seen);
-    let mut table = Table::new(["HOST", "ROLE", "ADDRESS", "ETCD", "SERVES", "NODE"]);
+    let mut table = Table::new([
+        "HOST", "ROLE", "ADDRESS", "ETCD", "SERVES", "NODE", "VERSION",
+    ]);
     for (node, machine, role) in intent.spec.machines() {
         let peer_url = format!("https://{}:2380", machine.address);
         let (etcd, serves) = match role {
@@ -191,6 +246,7 @@ fn hosts(intent: &Intent, seen: &Observation) -> Table {
             etcd,
             serves,
             object,
+            version(seen, node).unwrap_or_else(dash),
         ]);
     }
     table

@@ -33,6 +33,8 @@ pub fn status(file: &Path, intent: &Intent, seen: &Observation) -> Option<String
         | Goal::Remove { .. }
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Maintain { .. }
+        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Restore { .. } => None,
     }

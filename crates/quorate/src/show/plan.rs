@@ -35,6 +35,8 @@ pub fn expected(plan: &Plan, goal: &Goal, seen: &Observation) -> Option<Vec<Expe
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Maintain { .. }
+        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Restore { .. }
         | Goal::Converge

@@ -307,10 +307,17 @@ impl Reach for &Lab {
     async fn world(
         &self,
         _cluster: &ClusterFile,
-        _intent: &Intent,
+        intent: &Intent,
     ) -> Result<Seams<MemoryHosts, MemoryInfra>, Failure> {
         if let Some(seams) = self.next.take() {
             return Ok(seams);
+        }
+        // One command connects again for each version on its way.
+        if matches!(intent.goal, quorate_plan::Goal::Upgrade { .. })
+            && let Some(running) = self.last.take()
+        {
+            self.last.set(Some(running.clone()));
+            return Ok(running.seams());
         }
         self.process();
         Ok(self.next.take().expect("it has just started"))
@@ -321,7 +328,7 @@ impl Reach for &Lab {
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// Writes a valid bundle: a manifest and matching files.
-fn write_bundle(directory: &Path, kubernetes: &str) {
+pub fn write_bundle(directory: &Path, kubernetes: &str) {
     let tag = format!("v{kubernetes}");
     let images = [
         ("kube-apiserver", tag.as_str()),

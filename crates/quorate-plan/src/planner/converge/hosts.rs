@@ -127,7 +127,7 @@ impl Convergence<'_> {
         })];
         // Components on hosts of a serving cluster are updated one host after the other: see [`super::renewing`].
         if draft.unmade.contains(node) || !self.serves_with_others(node) {
-            ensures.push(self.installed());
+            ensures.push(self.installed().into());
         }
         match self.images(draft, node, role) {
             Ok(images) => ensures.extend(images),
@@ -138,15 +138,15 @@ impl Convergence<'_> {
     }
 
     /// The end state that the components in the cluster file are installed.
-    pub(super) fn installed(&self) -> HostState {
-        HostState::Components(state::Components {
+    pub(in crate::planner) fn installed(&self) -> state::Components {
+        state::Components {
             bundle: self.intent.bundle.id.clone(),
             runtime: RuntimeSettings {
                 pause_image: self.bundled("pause"),
                 kind: self.settings.kind,
             },
             packages: self.spec.packages.clone(),
-        })
+        }
     }
 }
 

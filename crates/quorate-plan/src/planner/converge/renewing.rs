@@ -76,6 +76,6 @@ impl Convergence<'_> {
     }
 
     fn renewal(&self, node: &NodeName) -> Step {
-        self.host(node, self.installed(), Reason::Outdated)
+        self.host(node, self.installed().into(), Reason::Outdated)
     }
 }

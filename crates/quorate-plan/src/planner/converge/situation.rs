@@ -14,6 +14,7 @@ use crate::{
     quorum::Quorum,
     seen::{Missing, Seen},
     spec::{BringUp, Role},
+    version::Version,
 };
 
 /// The properties of the machines. The provider reports them before the machines exist. Without a provider, the first control-plane node that was
@@ -378,12 +379,34 @@ pub(in crate::planner) fn one_authority<'a>(
     Ok(())
 }
 
-/// Checks that the running cluster has the settings in the file. No command can change these settings yet, and a plan with other ones would change
+/// Checks that the running cluster has the settings in the file. A plan with other ones would change
 /// only half of the cluster.
 ///
 /// # Errors
 /// [`Refusal::Unchangeable`].
 pub(in crate::planner) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
+    // A failed node must be replaceable in the middle of an upgrade.
+    if let Ok(Some(api)) = seen.api()
+        && let Ok(Some(config)) = api.kubeadm.get()
+        && config.kubernetes != spec.kubernetes
+        && seen.upgrading_to(spec) != Some(&spec.kubernetes)
+    {
+        let is_newer = Version::parse(&spec.kubernetes) > Version::parse(&config.kubernetes);
+        let advice = if is_newer {
+            ": run `quorate upgrade`"
+        } else {
+            ""
+        };
+        return Err(Refusal::Unchangeable {
+            what: "kubernetesVersion".into(),
+            is: config.kubernetes.clone(),
+            wanted: format!("{}{advice}", spec.kubernetes),
+        });
+    }
+    unchanged_but_version(spec, seen)
+}
+
+pub(super) fn unchanged_but_version(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
     // Without a ready API server there is nothing to compare with. Steps that need one report that themselves.
     let Ok(Some(api)) = seen.api() else {
         return Ok(());
@@ -391,21 +414,12 @@ pub(in crate::planner) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(
     let Ok(Some(config)) = api.kubeadm.get() else {
         return Ok(());
     };
-    for (what, is, wanted) in [
-        (
-            "controlPlaneEndpoint",
-            &config.endpoint,
-            &spec.endpoint.to_string(),
-        ),
-        ("kubernetesVersion", &config.kubernetes, &spec.kubernetes),
-    ] {
-        if is != wanted {
-            return Err(Refusal::Unchangeable {
-                what: what.into(),
-                is: is.clone(),
-                wanted: wanted.clone(),
-            });
-        }
+    if config.endpoint != spec.endpoint.to_string() {
+        return Err(Refusal::Unchangeable {
+            what: "controlPlaneEndpoint".into(),
+            is: config.endpoint.clone(),
+            wanted: spec.endpoint.to_string(),
+        });
     }
     same_balancers(spec, seen)
 }

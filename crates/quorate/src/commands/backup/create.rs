@@ -5,7 +5,7 @@ use quorate_backup::store::{self, Record, Store};
 use quorate_base::escape;
 use quorate_exec::observe;
 use quorate_plan::{
-    NodeName, Quorum,
+    NodeName, Observation, Quorum, Spec,
     wire::{BackupOrder, BackupSource},
 };
 use serde_json::json;
@@ -70,23 +70,7 @@ pub(super) async fn create(
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
     cluster.hint_at_trust(&seen, console);
-    let no_source = |why: String| {
-        Failure::new(Exit::Unseen, "no healthy etcd member can take the backup")
-            .because(escape::text(&why))
-            .hint("`quorate status` shows why; without a quorum, `quorate recover --plan-only` saves the data that is left")
-    };
-    let quorum = Quorum::of(&seen).map_err(|missing| no_source(missing.to_string()))?;
-    let quorum = quorum.ok_or_else(|| no_source("no host runs etcd".into()))?;
-    // A full database is still consistent, and a good reason for a backup.
-    let is_corrupt = |member| quorum.alarms.contains(&("CORRUPT".to_owned(), member));
-    let source = nodes
-        .keys()
-        .filter(|node| arguments.node.as_ref().is_none_or(|wanted| wanted == *node))
-        .filter_map(|node| Some((node, seen.etcd_at(node).ok()??)))
-        .filter(|(_, view)| view.linearizable && !is_corrupt(view.member))
-        .min_by_key(|(_, view)| quorum.leader == Some(view.member));
-    let (node, _) =
-        source.ok_or_else(|| no_source("the member is corrupt or reaches no quorum".into()))?;
+    let node = source(&cluster.spec, &seen, arguments.node.as_ref())?;
     let store = arguments.directory.store(&cluster);
     let record = get(
         &world.hosts,
@@ -98,6 +82,33 @@ pub(super) async fn create(
     )
     .await?;
     print(&record, &store, arguments.output.output, console)
+}
+
+/// A healthy member that does not lead etcd, or the wanted one.
+pub(in crate::commands) fn source<'a>(
+    spec: &'a Spec,
+    seen: &Observation,
+    wanted: Option<&NodeName>,
+) -> Result<&'a NodeName, Failure> {
+    let no_source = |why: String| {
+        Failure::new(Exit::Unseen, "no healthy etcd member can take the backup")
+            .because(escape::text(&why))
+            .hint("`quorate status` shows why; without a quorum, `quorate recover --plan-only` saves the data that is left")
+    };
+    let quorum = Quorum::of(seen).map_err(|missing| no_source(missing.to_string()))?;
+    let quorum = quorum.ok_or_else(|| no_source("no host runs etcd".into()))?;
+    // A full database is still consistent, and a good reason for a backup.
+    let is_corrupt = |member| quorum.alarms.contains(&("CORRUPT".to_owned(), member));
+    let source = spec
+        .control_plane
+        .keys()
+        .filter(|node| wanted.is_none_or(|wanted| wanted == *node))
+        .filter_map(|node| Some((node, seen.etcd_at(node).ok()??)))
+        .filter(|(_, view)| view.linearizable && !is_corrupt(view.member))
+        .min_by_key(|(_, view)| quorum.leader == Some(view.member));
+    let (node, _) =
+        source.ok_or_else(|| no_source("the member is corrupt or reaches no quorum".into()))?;
+    Ok(node)
 }
 
 pub(super) async fn fetch(

@@ -1,0 +1,156 @@
+//! Upgrades what kubeadm keeps in the cluster. kube-proxy and CoreDNS only get new images: kubeadm would overwrite their owner's changes.
+
+use std::time::{Duration, Instant};
+
+use quorate_kube::{Client, PatchKind};
+use quorate_plan::{Permit, state};
+use serde_json::{Value, json};
+
+use super::{Staged, configuration, new_program, supersedes};
+use crate::{
+    clients,
+    ensure::{
+        ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, config_map, note, own_api,
+    },
+    error::ActionError,
+    facts,
+    kubeadm::Kubeadm,
+    shown,
+};
+
+const PROXY: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
+
+/// A rollout has failed if it replaces no pod for this long.
+const STALLED_MAX: Duration = Duration::from_secs(300);
+
+impl Act for state::AddonsUpgraded {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        let (client, staged) = (own_api(work)?, Staged::read(work.paths)?);
+        note(&client, Self::NOTE, Self::BEGUN).await?;
+        config_map::edit(work, &client, configuration::PLACE, |text| {
+            configuration::at_version(text, &self.version, &staged)
+        })
+        .await?;
+
+        // A new version may need other RBAC rules for joining nodes.
+        let kubeconfig = local_kubeconfig(work, &self.node)?;
+        let config = format!(
+            "apiVersion: kubeadm.k8s.io/v1beta4\nkind: UpgradeConfiguration\napply: {{ kubernetesVersion: v{} }}\n",
+            self.version
+        );
+        Kubeadm::with_configuration(
+            work.paths,
+            work.tools,
+            &new_program(work, "kubeadm"),
+            &config,
+        )?
+        .run(&[
+            "upgrade",
+            "apply",
+            "phase",
+            "bootstrap-token",
+            &format!("--kubeconfig={}", kubeconfig.path().display()),
+        ])
+        .await?;
+
+        for (name, path) in [("kube-proxy", PROXY), ("coredns", facts::DNS)] {
+            if let Some(image) = staged.images.get(name) {
+                roll_out(work, &client, name, path, image).await?;
+            }
+        }
+        note(&client, Self::NOTE, &self.version).await
+    }
+}
+
+/// Gives a workload the new image, and the previous one again if its rollout stalls. One that the cluster does not have is not created.
+async fn roll_out(
+    work: &Work<'_>,
+    client: &Client,
+    name: &str,
+    path: &str,
+    image: &str,
+) -> Result<(), ActionError> {
+    let object = clients::present(client.get(path, ANSWER_WITHIN).await)
+        .map_err(ActionError::kube(format!("reading {name}")))?
+        .unwrap_or_default();
+    let container = &object["spec"]["template"]["spec"]["containers"][0];
+    let Some(previous) = container["image"].as_str() else {
+        return Ok(());
+    };
+    if previous != image && !supersedes(image, previous) {
+        work.progress
+            .say(format!("{name} keeps its image {previous}"));
+        return Ok(());
+    }
+    let set = async |image: &str| {
+        let patch = json!({ "spec": { "template": { "spec": { "containers": [{ "name": container["name"], "image": image }] } } } });
+        client
+            .patch(path, PatchKind::Strategic, &patch, ANSWER_WITHIN)
+            .await
+            .map_err(ActionError::kube(format!("setting the image of {name}")))
+    };
+    set(image).await?;
+    if object["spec"]["updateStrategy"]["type"] == "OnDelete" {
+        work.progress.say(format!(
+            "the pods of {name} get the new image when you delete them"
+        ));
+        return Ok(());
+    }
+    let progress = std::sync::Mutex::new((0, Instant::now()));
+    let stalled = work
+        .wait(&format!("the rollout of {name}"), || async {
+            let object = client
+                .get(path, ANSWER_WITHIN)
+                .await
+                .map_err(|error| shown::chain(&error))?;
+            let Some((updated, state)) = unfinished(&object) else {
+                return Ok(None);
+            };
+            let mut last = progress.lock().expect("nothing panics with the lock");
+            if updated != last.0 {
+                *last = (updated, Instant::now());
+            }
+            if last.1.elapsed() > STALLED_MAX {
+                Ok(Some(state))
+            } else {
+                Err(state)
+            }
+        })
+        .await?;
+    let Some(state) = stalled else {
+        return Ok(());
+    };
+    set(previous).await?;
+    Err(ActionError::unexpected(
+        format!("{name} to run {image}"),
+        state,
+        format!(
+            "it has {previous} again; `kubectl -n kube-system get events` shows why its pods were not ready"
+        ),
+    ))
+}
+
+/// The number of new pods and a description, while the rollout of a DaemonSet or Deployment is not complete.
+fn unfinished(object: &Value) -> Option<(u64, String)> {
+    let count = |name: &str| object["status"][name].as_u64().unwrap_or(0);
+    let (wanted, updated, available) = match object["spec"]["replicas"].as_u64() {
+        // Old pods count until they are deleted.
+        Some(replicas) => (
+            replicas.max(count("replicas")),
+            count("updatedReplicas"),
+            count("availableReplicas"),
+        ),
+        None => (
+            count("desiredNumberScheduled"),
+            count("updatedNumberScheduled"),
+            count("numberAvailable"),
+        ),
+    };
+    let is_current = object["metadata"]["generation"] == count("observedGeneration");
+    (!is_current || updated.min(available) < wanted).then(|| {
+        (
+            updated,
+            format!("{updated} of {wanted} pods updated, {available} available"),
+        )
+    })
+}

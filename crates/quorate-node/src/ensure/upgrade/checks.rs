@@ -1,0 +1,311 @@
+//! What would fail after an upgrade. The new programs judge flags and feature gates themselves, so no list of them has to be kept here.
+
+use std::{collections::BTreeSet, path::Path};
+
+use quorate_kube::{Client, Request};
+use quorate_plan::{
+    observation::{Arguments, Cgroup},
+    rehearsal::FILES,
+    secrets,
+    version::Version,
+};
+use serde_json::Value;
+
+use super::{Staged, control_plane, folder, kubelet, merge, new_program};
+use crate::{
+    command::{self, Command, CommandError},
+    containers, durable,
+    ensure::{TOOL_WITHIN, Work, own_node},
+    error::ActionError,
+    facts::LISTS_WITHIN,
+    removal, shown,
+};
+
+/// From this minor version on, the kubelet refuses cgroup v1 unless it is told otherwise.
+const REFUSES_CGROUP_V1: u32 = 35;
+
+/// The first minor version that does not support containerd 1.x.
+const NEEDS_CONTAINERD_2: u32 = 36;
+
+/// The metrics of an API server grow with the number of CRDs.
+const METRICS_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Default)]
+pub(super) struct Findings {
+    /// What would fail for certain.
+    pub(super) blockers: Vec<String>,
+    /// What an operator may accept.
+    pub(super) risks: Vec<String>,
+}
+
+impl Findings {
+    /// Notes an error, so that the other checks still run.
+    pub(super) fn attempt<T>(&mut self, result: Result<T, ActionError>) -> Option<T> {
+        result
+            .map_err(|error| self.blockers.push(shown::chain(&error)))
+            .ok()
+    }
+}
+
+/// Runs the new programs with the flags that they will get. With `--version` they exit after parsing them.
+pub(super) async fn control_plane(
+    work: &Work<'_>,
+    staged: &Staged,
+    found: &mut Findings,
+) -> Result<(), ActionError> {
+    let programs = folder(work.paths).join("upgrade-programs");
+    durable::private_folder(&programs)?;
+    for name in FILES {
+        let text = control_plane::upgraded(staged, name, &work.paths.manifest(name))?;
+        let container = merge::parse(&text).unwrap_or_default()["spec"]["containers"][0].take();
+        let image = container["image"].as_str().unwrap_or_default();
+        if name == "etcd"
+            && let Some(view) = work.seen.etcd_at(work.node)?
+            && let Some((running, new)) =
+                Version::parse(&view.version).zip(Version::of_image(image))
+        {
+            found.blockers.extend(running.blocks_etcd(new));
+        }
+        containers::copy_programs(work.paths, work.tools, image, &[name], &programs).await?;
+        let words = list(&container["command"])
+            .chain(list(&container["args"]))
+            .skip(1)
+            .filter_map(Value::as_str);
+        // The kubelet expands `$(NAME)`, so the value is not known here.
+        let flags = words.filter(|word| !word.contains("$("));
+        let program = Command::new(programs.join(name).display().to_string(), TOOL_WITHIN);
+        match work.tools.run(program.arg("--version").args(flags)).await {
+            Ok(_) => {}
+            Err(CommandError::Ended { said, .. }) => found.blockers.push(format!(
+                "the new {name} rejects its manifest: {}",
+                complaint(&said)
+            )),
+            Err(_) => found.risks.push(format!(
+                "the flags of {name} could not be checked with {image}"
+            )),
+        }
+    }
+    Ok(removal::remove_folder(&programs)?)
+}
+
+/// Runs the new kubelet with the flags and feature gates of the running one. It checks them before it fails to read a missing configuration file.
+pub(super) async fn kubelet(
+    work: &Work<'_>,
+    flags: &[String],
+    target: Version,
+    found: &mut Findings,
+) -> Result<(), ActionError> {
+    const MISSING: &str = "/proc/quorate-has-no-kubelet-configuration";
+    let config = durable::read_text(&work.paths.at("/var/lib/kubelet/config.yaml"))?;
+    let config = config.as_deref().and_then(merge::parse).unwrap_or_default();
+    let gates = config["featureGates"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(gate, value)| format!("--feature-gates={gate}={value}"));
+    let obsolete = kubelet::obsolete_flag(work.paths, target)?;
+    let kept = flags.iter().filter(|flag| Some(*flag) != obsolete.as_ref());
+    let run = Command::new(new_program(work, "kubelet"), TOOL_WITHIN)
+        .args(gates)
+        .args(kept)
+        .args(["--config", MISSING]);
+    match work.tools.run(run).await {
+        Err(CommandError::Ended { said, .. }) if said.contains(MISSING) => {}
+        Err(CommandError::Ended { said, .. }) => found.blockers.push(format!(
+            "the new kubelet rejects its settings: {}",
+            complaint(&said)
+        )),
+        Ok(_) | Err(_) => found
+            .risks
+            .push("the kubelet's flags could not be checked".to_owned()),
+    }
+    let Arguments { values, others } = Arguments::read(flags.iter().map(String::as_str));
+    let permits_v1 = config["failCgroupV1"] == false
+        || values.contains_key("fail-cgroupv1")
+        || others.contains("fail-cgroupv1");
+    if work.seen.host(work.node)?.machine.get()?.cgroup == Cgroup::V1
+        && target.minor() >= REFUSES_CGROUP_V1
+        && !permits_v1
+    {
+        found.blockers.push("the new kubelet refuses cgroup v1: switch to v2, or set `failCgroupV1: false` in /var/lib/kubelet/config.yaml".to_owned());
+    }
+    Ok(())
+}
+
+/// The line of a program's output that names the problem.
+fn complaint(output: &str) -> String {
+    let names_it = |line: &&str| {
+        ["Error:", "err=", "flag provided", "invalid value"]
+            .iter()
+            .any(|word| line.contains(word))
+    };
+    let line = output
+        .lines()
+        .rev()
+        .find(names_it)
+        .unwrap_or("it has an unknown flag or value");
+    shown::line(&secrets::in_text(
+        line.split_once("err=").map_or(line, |(_, error)| error),
+    ))
+}
+
+/// Checks a containerd that the upgrade does not replace.
+pub(super) async fn runtime(
+    work: &Work<'_>,
+    target: Version,
+    found: &mut Findings,
+) -> Result<(), ActionError> {
+    let node = work
+        .wait_for("this host's Node object", TOOL_WITHIN, || own_node(work))
+        .await?;
+    let runtime = node["status"]["nodeInfo"]["containerRuntimeVersion"]
+        .as_str()
+        .unwrap_or_default();
+    if runtime.starts_with("containerd://1.") && target.minor() >= NEEDS_CONTAINERD_2 {
+        found.risks.push(format!("Kubernetes {target} does not support containerd 1.x: install 2.x with `quorate maintain`"));
+    }
+    Ok(())
+}
+
+/// Whether apt has installed this program.
+pub(super) async fn is_packaged(work: &Work<'_>, program: &Path) -> Result<bool, ActionError> {
+    let owns = async |tool: &str, query: &str| {
+        command::installed(work.paths, tool)
+            && work
+                .tools
+                .run(Command::new(tool, TOOL_WITHIN).arg(query).arg(program))
+                .await
+                .is_ok()
+    };
+    if owns("rpm", "-qf").await {
+        return Err(ActionError::unexpected(
+            "a kubelet from a Debian package, or a plain program",
+            "one from an RPM package",
+            "upgrade this cluster with kubeadm",
+        ));
+    }
+    Ok(owns("dpkg-query", "--search").await)
+}
+
+/// Finds APIs that clients have used since this API server started, and that the new version no longer serves.
+pub(super) async fn removed_apis(
+    client: &Client,
+    target: Version,
+    found: &mut Findings,
+) -> Result<(), ActionError> {
+    let request = Request {
+        answer_bytes_max: METRICS_BYTES_MAX,
+        ..Request::get("/metrics")
+    };
+    let response = client
+        .raw(request, TOOL_WITHIN)
+        .await
+        .map_err(ActionError::kube("reading its metrics"))?;
+    if !response.status.is_success() {
+        found.risks.push(format!(
+            "deprecated APIs could not be checked: /metrics answers {}",
+            response.status
+        ));
+    }
+    found.risks.extend(
+        String::from_utf8_lossy(&response.body)
+            .lines()
+            .filter_map(|line| removed_api(line, target))
+            .collect::<BTreeSet<_>>(),
+    );
+    Ok(())
+}
+
+fn removed_api(metric: &str, target: Version) -> Option<String> {
+    let labels = metric.strip_prefix("apiserver_requested_deprecated_apis{")?;
+    let label = |name: &str| {
+        labels.split(',').find_map(|pair| {
+            pair.strip_prefix(name)?
+                .strip_prefix("=\"")?
+                .split('"')
+                .next()
+        })
+    };
+    let (release, group, version, resource) = (
+        label("removed_release")?,
+        label("group")?,
+        label("version")?,
+        label("resource")?,
+    );
+    (Version::parse(&format!("{release}.0"))? <= target).then(|| {
+        shown::line(&format!(
+            "clients use {resource} of {group}/{version}, which {release} removes"
+        ))
+    })
+}
+
+/// Finds admission webhooks that reject everything they match, because their Service has no ready pod. Evicted pods might not be re-created.
+pub(super) async fn webhooks(client: &Client, found: &mut Findings) -> Result<(), ActionError> {
+    let mut services = BTreeSet::new();
+    for kind in ["validating", "mutating"] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        for item in client
+            .list(&path, LISTS_WITHIN)
+            .await
+            .map_err(ActionError::kube("listing webhooks"))?
+            .items
+        {
+            for webhook in
+                list(&item["webhooks"]).filter(|webhook| webhook["failurePolicy"] != "Ignore")
+            {
+                let field = |name: &str| {
+                    webhook["clientConfig"]["service"][name]
+                        .as_str()
+                        .map(str::to_owned)
+                };
+                services.extend(field("namespace").zip(field("name")));
+            }
+        }
+    }
+    for (namespace, name) in services {
+        let path = format!(
+            "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3D{name}"
+        );
+        let slices = client
+            .list(&path, LISTS_WITHIN)
+            .await
+            .map_err(ActionError::kube("listing a webhook's endpoints"))?
+            .items;
+        if !slices
+            .iter()
+            .flat_map(|slice| list(&slice["endpoints"]))
+            .any(|endpoint| endpoint["conditions"]["ready"] != false)
+        {
+            found.risks.push(shown::line(&format!(
+                "the Service {namespace}/{name} of an admission webhook has no ready pod"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_apis_that_the_target_removes_count() {
+        let found = |release: &str| {
+            removed_api(
+                &format!(
+                    r#"apiserver_requested_deprecated_apis{{group="g.io",removed_release="{release}",resource="things",subresource="",version="v1beta1"}} 1"#
+                ),
+                Version([1, 36, 3]),
+            )
+        };
+        assert_eq!(
+            found("1.36").unwrap(),
+            "clients use things of g.io/v1beta1, which 1.36 removes"
+        );
+        assert_eq!((found("1.37"), found("")), (None, None));
+    }
+}

@@ -1,0 +1,191 @@
+//! Replaces the static pods of a control-plane node, and puts the previous ones back if they do not become healthy. etcd's data is never touched.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use quorate_plan::{
+    Permit,
+    observation::{StaticPod, UpgradePart},
+    rehearsal::FILES,
+    state,
+    version::Version,
+};
+use tokio::net::TcpStream;
+
+use super::{HEALTHY_WITHIN, Staged, merge, previous::Previous, supersedes};
+use crate::{
+    clients, containers,
+    durable::{self, FileError},
+    ensure::{ANSWER_WITHIN, Act, Work, apiserver, own_api, required},
+    error::ActionError,
+    facts, shown,
+};
+
+const API_SERVER: &str = "kube-apiserver";
+
+/// The texts of manifests, by component.
+type Manifests = BTreeMap<&'static str, String>;
+
+impl Act for state::ControlPlaneUpgraded {
+    async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
+        if self.votes {
+            required(self, permit)?;
+        }
+        let paths = work.paths;
+        let staged = Staged::read(paths)?;
+        // Days may have passed since they were staged.
+        super::staged::get_images(work, &staged).await?;
+        let (mut old, mut new) = (Manifests::new(), Manifests::new());
+        for name in FILES {
+            new.insert(name, upgraded(&staged, name, &paths.manifest(name))?);
+        }
+        let previous = Previous::keep(
+            paths,
+            UpgradePart::ControlPlane,
+            &FILES.map(|name| paths.manifest(name)),
+        )?;
+        for name in FILES {
+            old.insert(name, read(&previous.copy_of(&paths.manifest(name)))?);
+        }
+        let Err(error) = switch(self, work, &new).await else {
+            return Ok(previous.settle(true)?);
+        };
+        work.progress
+            .say("the new version is not healthy: rolling back");
+        let keeps_etcd = !may_downgrade_etcd(work, version(&old["etcd"]), version(&new["etcd"]));
+        if keeps_etcd {
+            old.insert("etcd", new["etcd"].clone());
+        }
+        let outcome = match switch(self, work, &old).await {
+            Ok(()) => {
+                previous.settle(keeps_etcd)?;
+                "it was rolled back, and the previous version is healthy".to_owned()
+            }
+            Err(again) => format!(
+                "the rollback failed too ({}): run `quorate replace {}`",
+                shown::chain(&again),
+                work.node
+            ),
+        };
+        Err(ActionError::unexpected(
+            format!("a healthy control plane of {}", self.version),
+            shown::chain(&error),
+            outcome,
+        ))
+    }
+}
+
+/// The new text of the manifest in this file.
+pub(super) fn upgraded(staged: &Staged, name: &str, file: &Path) -> Result<String, ActionError> {
+    let current = read(file)?;
+    let running = facts::parse_manifest(file, &current)?.image;
+    let merged = || {
+        let new = staged.images.get(name)?;
+        let is_same_version = Version::of_image(new) == Version::of_image(&running);
+        let image = if name != "etcd" || is_same_version || supersedes(new, &running) {
+            new
+        } else {
+            &running
+        };
+        merge::manifest(
+            staged.old.get(name)?,
+            staged.new.get(name)?,
+            &current,
+            image,
+        )
+    };
+    Ok(merged().ok_or_else(|| {
+        FileError::senseless(file, "it cannot be merged with kubeadm's new manifest")
+    })?)
+}
+
+fn read(file: &Path) -> Result<String, FileError> {
+    durable::read_text(file)?.ok_or_else(|| FileError::senseless(file, "it is missing"))
+}
+
+fn version(manifest: &str) -> Option<Version> {
+    Version::of_image(merge::parse(manifest)?["spec"]["containers"][0]["image"].as_str()?)
+}
+
+/// etcd raises its cluster version once all members run a new minor version. From then on the old program cannot read the data.
+fn may_downgrade_etcd(work: &Work<'_>, old: Option<Version>, new: Option<Version>) -> bool {
+    let minor = |version: Option<Version>| version.map(Version::minor);
+    let others = work.seen.etcd.iter().filter(|(node, _)| *node != work.node);
+    let mut views = others.filter_map(|(_, view)| view.get().ok()?.as_ref());
+    minor(old) == minor(new) || views.any(|view| minor(Version::parse(&view.version)) == minor(old))
+}
+
+/// Writes the manifests, and waits until their pods are healthy. The API server stops first, so that it sends its clients away before its etcd restarts.
+async fn switch(
+    state: &state::ControlPlaneUpgraded,
+    work: &Work<'_>,
+    manifests: &Manifests,
+) -> Result<(), ActionError> {
+    let mut replaced = BTreeSet::new();
+    for name in [API_SERVER]
+        .into_iter()
+        .chain(FILES.into_iter().filter(|name| *name != API_SERVER))
+    {
+        let file = work.paths.manifest(name);
+        if read(&file)? == manifests[name] {
+            continue;
+        }
+        replaced.extend(containers::of_pod(work.tools, &format!("{name}-{}", work.node)).await?);
+        durable::write(&file, manifests[name].as_bytes(), 0o600)?;
+        if name == API_SERVER {
+            work.wait_for("the API server to stop", HEALTHY_WITHIN, || async {
+                match TcpStream::connect(apiserver(&state.node)).await {
+                    Ok(_) => have_ended(work, &replaced).await,
+                    Err(_) => Ok(()),
+                }
+            })
+            .await?;
+        }
+    }
+    let wanted = version(&manifests[API_SERVER]);
+    let (api, etcd) = (
+        own_api(work)?,
+        clients::etcd(work.paths, clients::LOCAL_ETCD)?,
+    );
+    work.wait_for("the control plane", HEALTHY_WITHIN, || async {
+        have_ended(work, &replaced).await?;
+        let pods = facts::static_pods(work.paths, work.tools).await;
+        for (name, pod) in pods.get().map_err(|missing| missing.to_string())? {
+            if let StaticPod::Failing { error } | StaticPod::NotStarted { error } = pod {
+                return Err(format!("{name}: {error}"));
+            }
+        }
+        etcd.members(true, ANSWER_WITHIN)
+            .await
+            .map_err(|error| format!("etcd: {}", shown::chain(&error)))?;
+        let readyz = api
+            .readyz(ANSWER_WITHIN)
+            .await
+            .map_err(|error| shown::chain(&error))?;
+        let served = api
+            .get("/version", ANSWER_WITHIN)
+            .await
+            .map_err(|error| shown::chain(&error))?;
+        match readyz.is_ready() && served["gitVersion"].as_str().and_then(Version::parse) == wanted
+        {
+            true => Ok(()),
+            false => Err(format!(
+                "the API server is not ready, and reports {}",
+                served["gitVersion"]
+            )),
+        }
+    })
+    .await
+}
+
+async fn have_ended(work: &Work<'_>, containers: &BTreeSet<String>) -> Result<(), String> {
+    let running = containers::running(work.tools)
+        .await
+        .map_err(|error| shown::chain(&error))?;
+    match running.is_disjoint(containers) {
+        true => Ok(()),
+        false => Err("the replaced pods are still stopping".to_owned()),
+    }
+}

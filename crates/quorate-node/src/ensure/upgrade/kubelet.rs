@@ -1,0 +1,207 @@
+//! Replaces the kubelet and the programs beside it, and puts the previous ones back if the node does not become Ready. Its configuration stays.
+
+use std::{fs, path::Path};
+
+use quorate_plan::{Permit, observation::UpgradePart, spec::Packages, state, version::Version};
+
+use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous};
+use crate::{
+    bundle::{Manifest, Role},
+    command::{Command, SEARCH},
+    durable::{self, FileError},
+    ensure::{Act, TOOL_WITHIN, Work, components, drained::is_ready, own_node, packages, required},
+    error::ActionError,
+    paths::Paths,
+    shown,
+};
+
+/// The flags that kubeadm has given to the kubelet.
+const FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+
+/// A flag that kubeadm wrote there, and the first minor version whose kubelet rejects it.
+const OBSOLETE: (&str, u32) = ("--pod-infra-container-image=", 35);
+
+/// A kubelet that has exited this often will not become Ready.
+const RESTARTS_MAX: u32 = 3;
+
+/// The container runtime of a bundle.
+const RUNTIME: [&str; 3] = [
+    "/usr/local/bin/containerd",
+    "/usr/local/bin/containerd-shim-runc-v2",
+    components::CONTAINERD_CONFIG,
+];
+
+impl Act for state::KubeletUpgraded {
+    async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
+        let staged = Staged::read(work.paths)?;
+        let mut files = vec![work.paths.at(&staged.kubelet), work.paths.at(FLAGS)];
+        // The installation of components takes the permit itself.
+        let permit = match &self.components {
+            Some(_) => {
+                files.extend(RUNTIME.map(|file| work.paths.at(file)));
+                permit
+            }
+            None if self.votes => required(self, permit).map(|()| None)?,
+            None => None,
+        };
+        let previous = Previous::keep(work.paths, UpgradePart::Kubelet, &files)?;
+        let Err(error) = Box::pin(replace(self, work, &staged, permit)).await else {
+            return Ok(previous.settle(true)?);
+        };
+        work.progress
+            .say("the new version is not healthy: rolling back");
+        files.iter().try_for_each(|file| previous.put_back(file))?;
+        if self.components.is_some() {
+            work.systemctl(&["restart", "containerd.service"]).await?;
+        }
+        let outcome = match restart(work, |reported| reported != Version::parse(&self.version))
+            .await
+        {
+            Ok(()) => {
+                previous.settle(false)?;
+                "it was rolled back, and the node stays drained; `journalctl -u kubelet` on it shows more".to_owned()
+            }
+            Err(again) => format!("the rollback failed too: {}", shown::chain(&again)),
+        };
+        Err(ActionError::unexpected(
+            format!("a Ready node with kubelet {}", self.version),
+            shown::chain(&error),
+            outcome,
+        ))
+    }
+}
+
+async fn replace(
+    state: &state::KubeletUpgraded,
+    work: &Work<'_>,
+    staged: &Staged,
+    permit: Option<Permit>,
+) -> Result<(), ActionError> {
+    let target = Version::parse(&state.version).ok_or_else(not_staged)?;
+    if let Some(flag) = obsolete_flag(work.paths, target)? {
+        let text = durable::read_text(&work.paths.at(FLAGS))?.unwrap_or_default();
+        durable::write(
+            &work.paths.at(FLAGS),
+            text.replace(&format!(" {flag}"), "")
+                .replace(&flag, "")
+                .as_bytes(),
+            0o644,
+        )?;
+    }
+    if !staged.packages.is_empty() {
+        packages::upgrade(work, &staged.packages).await?;
+    }
+    match &state.components {
+        Some(components) => components.act(work, permit).await?,
+        None if staged.packages.is_empty() => {
+            let (paths, bundle, kubelet) = (
+                work.paths.clone(),
+                work.claim.intent.bundle.id.clone(),
+                staged.kubelet.clone(),
+            );
+            tokio::task::spawn_blocking(move || replace_in_place(&paths, &bundle, &kubelet))
+                .await
+                .expect("copying files does not panic")?;
+        }
+        None => {}
+    }
+    restart(work, |reported| reported == Some(target)).await
+}
+
+/// Replaces programs that no package owns, where their owner has put them.
+fn replace_in_place(paths: &Paths, bundle: &str, kubelet: &Path) -> Result<(), ActionError> {
+    let folder = paths.bundle(bundle);
+    for file in Manifest::read(&folder, bundle)?
+        .of(Role::Binary)
+        .filter(|file| Packages::NAMES.contains(&file.name()))
+    {
+        let folders = kubelet
+            .parent()
+            .into_iter()
+            .chain(SEARCH.split(':').map(Path::new));
+        if let Some(place) = folders
+            .map(|folder| paths.at(folder).join(file.name()))
+            .find(|place| place.exists())
+        {
+            components::place_file(file, &folder, &place)?;
+        }
+    }
+    Ok(())
+}
+
+/// Restarts the kubelet, and waits until the node is Ready with an expected version.
+async fn restart(
+    work: &Work<'_>,
+    is_expected: impl Fn(Option<Version>) -> bool,
+) -> Result<(), ActionError> {
+    work.systemctl(&["daemon-reload"]).await?;
+    // This sets the number of restarts to 0.
+    work.systemctl(&["reset-failed", "kubelet.service"]).await?;
+    work.systemctl(&["restart", "kubelet.service"]).await?;
+    work.wait_for("the node to be Ready", HEALTHY_WITHIN, || async {
+        let show = Command::new("systemctl", TOOL_WITHIN).args([
+            "show",
+            "--value",
+            "--property=NRestarts",
+            "kubelet.service",
+        ]);
+        let restarts = work
+            .tools
+            .run(show)
+            .await
+            .and_then(|output| output.text())
+            .map_err(|error| shown::chain(&error))?;
+        if restarts
+            .trim()
+            .parse()
+            .is_ok_and(|restarts: u32| restarts >= RESTARTS_MAX)
+        {
+            return Ok(Err(ActionError::unexpected(
+                "a running kubelet",
+                format!("{RESTARTS_MAX} restarts"),
+                "it exits after each start",
+            )));
+        }
+        let node = own_node(work).await?;
+        let reported = node["status"]["nodeInfo"]["kubeletVersion"]
+            .as_str()
+            .unwrap_or_default();
+        match (is_expected(Version::parse(reported)), is_ready(&node)) {
+            (true, true) => Ok(Ok(())),
+            (true, false) => Err("it is not Ready".to_owned()),
+            (false, _) => Err(format!("its kubelet last reported {reported}")),
+        }
+    })
+    .await?
+}
+
+/// The word in kubeadm's flags that the upgrade removes, as `kubeadm upgrade` does.
+pub(super) fn obsolete_flag(paths: &Paths, target: Version) -> Result<Option<String>, FileError> {
+    let text = durable::read_text(&paths.at(FLAGS))?.unwrap_or_default();
+    let mut words = text.split([' ', '"', '\n']);
+    Ok(words
+        .find(|word| word.starts_with(OBSOLETE.0) && target.minor() >= OBSOLETE.1)
+        .map(str::to_owned))
+}
+
+/// The program and the flags of the running kubelet.
+pub(super) async fn command_line(work: &Work<'_>) -> Result<Vec<String>, ActionError> {
+    let show = Command::new("systemctl", TOOL_WITHIN).args([
+        "show",
+        "--value",
+        "--property=MainPID",
+        "kubelet.service",
+    ]);
+    let process = work.tools.run(show).await?.text()?;
+    let text = fs::read_to_string(work.paths.at(format!("/proc/{}/cmdline", process.trim())))
+        .unwrap_or_default();
+    let words: Vec<String> = text.split_terminator('\0').map(str::to_owned).collect();
+    match words.first() {
+        Some(program) if program.starts_with('/') && program.ends_with("/kubelet") => Ok(words),
+        other => Err(ActionError::unexpected(
+            "a kubelet as the process of kubelet.service",
+            other.map_or("none", String::as_str),
+            "`systemctl status kubelet` on this host shows more",
+        )),
+    }
+}

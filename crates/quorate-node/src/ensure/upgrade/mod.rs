@@ -1,0 +1,151 @@
+//! An upgrade on this host. [`staged`] prepares and checks everything; then [`control_plane`], [`addons`] and [`kubelet`] each replace one part, and
+//! put it back if it does not become healthy.
+
+mod addons;
+mod checks;
+mod configuration;
+mod control_plane;
+mod kubelet;
+mod merge;
+mod previous;
+mod staged;
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use nix::sys::statvfs::{FsFlags, statvfs};
+use quorate_plan::{Permit, state, version::Version};
+use serde::{Deserialize, Serialize};
+
+use super::{Act, TOOL_WITHIN, Work};
+use crate::{
+    containers::ctr,
+    durable,
+    error::ActionError,
+    facts::{self, Installed, maintenance::UPGRADE},
+    paths::Paths,
+    removal,
+};
+
+/// Time for a replaced part to become healthy. It is that of the startup probes in kubeadm's manifests.
+const HEALTHY_WITHIN: Duration = Duration::from_secs(240);
+
+/// What was prepared. It stays on the host, because manifests may contain secrets.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Staged {
+    /// The new images by component.
+    images: BTreeMap<String, String>,
+    /// Whether they are the bundle's, which kubeadm only finds if its configuration names them.
+    is_bundled: bool,
+    /// The manifests that kubeadm renders for the old version, by component.
+    old: BTreeMap<String, String>,
+    /// Those for the new version.
+    new: BTreeMap<String, String>,
+    /// The path of the kubelet.
+    kubelet: PathBuf,
+    /// Downloaded packages, in apt's notation.
+    packages: Vec<String>,
+}
+
+impl Staged {
+    fn path(paths: &Paths) -> PathBuf {
+        folder(paths).join("staged.json")
+    }
+
+    fn read(paths: &Paths) -> Result<Self, ActionError> {
+        durable::read_json(&Self::path(paths))?.ok_or_else(not_staged)
+    }
+}
+
+fn not_staged() -> ActionError {
+    ActionError::unexpected(
+        "a staged upgrade",
+        "none",
+        format!("delete /var/lib/quorate/{UPGRADE} on this host, and run `quorate upgrade` again"),
+    )
+}
+
+fn folder(paths: &Paths) -> PathBuf {
+    paths.state("upgrade")
+}
+
+/// The path of a program in the new bundle.
+fn new_program(work: &Work<'_>, name: &str) -> String {
+    work.paths
+        .bundle(&work.claim.intent.bundle.id)
+        .join("bin")
+        .join(name)
+        .display()
+        .to_string()
+}
+
+/// Repository, name and tag of an image.
+fn split_image(image: &str) -> (&str, &str, &str) {
+    let tagged = image.split('@').next().unwrap_or(image);
+    let (repository, last) = tagged.rsplit_once('/').unwrap_or(("", tagged));
+    let (name, tag) = last.split_once(':').unwrap_or((last, ""));
+    (repository, name, tag)
+}
+
+/// Whether `new` is a later version of the same component. An owner may run a newer etcd or CoreDNS than kubeadm's, and keeps it.
+fn supersedes(new: &str, old: &str) -> bool {
+    split_image(new).1 == split_image(old).1
+        && Version::of_image(old).is_some_and(|old| Version::of_image(new) > Some(old))
+}
+
+impl Act for state::UpgradeFinished {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        let staged: Staged = durable::read_json(&Staged::path(work.paths))?.unwrap_or_default();
+        for image in facts::list_images(work.tools, true, TOOL_WITHIN).await? {
+            // Running pods still use the old sandbox image.
+            if staged
+                .images
+                .iter()
+                .any(|(role, new)| role != "pause" && supersedes(new, &image))
+            {
+                work.tools
+                    .run(ctr().args(["images", "label", &image, "io.cri-containerd.pinned="]))
+                    .await?;
+            }
+        }
+        let installed = Installed::read(work.paths)?.map(|installed| installed.bundle);
+        for id in work.seen.host(work.node)?.bundles.get()? {
+            let bundle = work.paths.bundle(id);
+            // Local hosts have their first bundle mounted.
+            let is_mounted =
+                statvfs(&bundle).is_ok_and(|about| about.flags().contains(FsFlags::ST_RDONLY));
+            if *id != work.claim.intent.bundle.id && Some(id) != installed.as_ref() && !is_mounted {
+                // A partly deleted bundle must not count as complete.
+                let obsolete = folder(work.paths).join(id);
+                durable::private_folder(&folder(work.paths))?;
+                durable::rename(&bundle, &obsolete)?;
+            }
+        }
+        forget(work.paths)
+    }
+}
+
+/// Removes the traces of an upgrade.
+pub(super) fn forget(paths: &Paths) -> Result<(), ActionError> {
+    removal::remove_folder(&folder(paths))?;
+    Ok(durable::remove(&paths.state(UPGRADE))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_older_images_of_the_same_component_are_superseded() {
+        let new = "mirror:5000/coredns/coredns:v1.14.2";
+        assert!(supersedes(new, "registry.k8s.io/coredns:v1.13.1@sha256:12"));
+        for kept in [
+            "x/coredns:v1.15.0",
+            "x/coredns:latest",
+            "x/our-dns:v1.0.0",
+            new,
+        ] {
+            assert!(!supersedes(new, kept), "{kept}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Brings the images and packages of a new version to this host, and checks them against its settings. Nothing that runs is changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_plan::{
+    Permit, Refusal, observation::UpgradeRecord, rehearsal::FILES, state, version::Version,
+};
+
+use super::{
+    Staged,
+    checks::{self, Findings},
+    configuration, folder, kubelet, merge, new_program, split_image,
+};
+use crate::{
+    durable,
+    ensure::{Act, TOOL_WITHIN, Work, components, images, node_api, packages},
+    error::ActionError,
+    facts::{self, CONTAINERD, Installed, maintenance::UPGRADE},
+    kubeadm::Kubeadm,
+    pull, shown,
+};
+
+impl Act for state::UpgradeStaged {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        let (paths, intent) = (work.paths, &work.claim.intent);
+        let facts = work.seen.host(work.node)?;
+        let target = Version::parse(&self.version).ok_or_else(super::not_staged)?;
+        let installed = Installed::read(paths)?;
+        durable::private_folder(&folder(paths))?;
+        let command_line = kubelet::command_line(work).await?;
+        let mut staged = Staged {
+            is_bundled: !self.pulls,
+            kubelet: command_line[0].clone().into(),
+            ..Staged::default()
+        };
+        let client = node_api(work).await?;
+        let config = configuration::read(&client).await?;
+        staged.images = wanted_images(self, work, &config, installed.is_some()).await?;
+
+        let mut found = Findings::default();
+        let has_images = found.attempt(get_images(work, &staged).await).is_some();
+        checks::kubelet(work, &command_line[1..], target, &mut found).await?;
+        found.attempt(components::same_source(
+            installed.as_ref(),
+            intent.spec.packages.as_ref(),
+        ));
+        if installed
+            .as_ref()
+            .is_none_or(|installed| installed.from_packages)
+        {
+            checks::runtime(work, target, &mut found).await?;
+            if found.attempt(checks::is_packaged(work, &staged.kubelet).await) == Some(true) {
+                let own = intent
+                    .spec
+                    .packages
+                    .as_ref()
+                    .filter(|_| installed.is_some());
+                staged.packages = found
+                    .attempt(packages::download(work, own, &self.version).await)
+                    .unwrap_or_default();
+            }
+        }
+        if let Some(server) = facts.manifests.get()?.get("kube-apiserver") {
+            let running = Version::of_image(&server.image)
+                .unwrap_or(target)
+                .to_string();
+            let old = configuration::at_version(&config, &running, &Staged::default())?;
+            let new = configuration::at_version(&config, &self.version, &staged)?;
+            let new_kubeadm = new_program(work, "kubeadm");
+            let old_kubeadm = if running == self.version {
+                &new_kubeadm
+            } else {
+                "kubeadm"
+            };
+            staged.old = render(self, work, old_kubeadm, &old).await?;
+            staged.new = render(self, work, &new_kubeadm, &new).await?;
+            if has_images {
+                checks::control_plane(work, &staged, &mut found).await?;
+            }
+            checks::removed_apis(&client, target, &mut found).await?;
+            // All nodes would find the same.
+            if intent.spec.control_plane.keys().next() == Some(work.node) {
+                checks::webhooks(&client, &mut found).await?;
+            }
+        }
+        judge(work, found)?;
+
+        durable::write_json(&Staged::path(paths), &staged)?;
+        let earlier = facts
+            .upgrade()?
+            .filter(|record| record.version == self.version);
+        let record = UpgradeRecord {
+            version: self.version.clone(),
+            bundle: self.bundle.clone(),
+            has_upgraded: earlier.is_some_and(|record| record.has_upgraded),
+            unverified: earlier.and_then(|record| record.unverified),
+        };
+        Ok(durable::write_json(&paths.state(UPGRADE), &record)?)
+    }
+}
+
+/// Refuses with all findings at once.
+fn judge(
+    work: &Work<'_>,
+    Findings {
+        mut blockers,
+        mut risks,
+    }: Findings,
+) -> Result<(), Refusal> {
+    let node = work.node.clone();
+    let risky = Refusal::UpgradeRisk {
+        node: node.clone(),
+        risk: risks.join("; "),
+    };
+    if risky.accepted(&work.claim.intent.accepted) {
+        risks.clear();
+    }
+    if blockers.is_empty() {
+        return if risks.is_empty() { Ok(()) } else { Err(risky) };
+    }
+    blockers.append(&mut risks);
+    Err(Refusal::UpgradeBlocked {
+        node,
+        reason: blockers.join("; "),
+    })
+}
+
+/// The new images of this node, by component.
+async fn wanted_images(
+    state: &state::UpgradeStaged,
+    work: &Work<'_>,
+    config: &str,
+    owns_runtime: bool,
+) -> Result<BTreeMap<String, String>, ActionError> {
+    let bundled = &work.claim.intent.bundle.images;
+    let mut images = bundled.clone();
+    if state.pulls {
+        let config = configuration::at_version(config, &state.version, &Staged::default())?;
+        let kubeadm = Kubeadm::with_configuration(
+            work.paths,
+            work.tools,
+            &new_program(work, "kubeadm"),
+            &config,
+        )?;
+        let listed = kubeadm.run(&["config", "images", "list"]).await?;
+        images = listed
+            .lines()
+            .map(|image| (split_image(image).1.to_owned(), image.to_owned()))
+            .collect();
+    }
+    let is_control_plane = work.claim.intent.spec.control_plane.contains_key(work.node);
+    images.retain(|role, _| {
+        ["kube-proxy", "coredns"].contains(&role.as_str())
+            || (is_control_plane && FILES.contains(&role.as_str()))
+    });
+    // Another tool's containerd keeps its sandbox image.
+    images.extend(
+        bundled
+            .get("pause")
+            .filter(|_| owns_runtime)
+            .map(|image| ("pause".to_owned(), image.clone())),
+    );
+    Ok(images)
+}
+
+pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), ActionError> {
+    let bundle = &work.claim.intent.bundle;
+    let (bundled, others): (BTreeSet<String>, BTreeSet<String>) = staged
+        .images
+        .values()
+        .cloned()
+        .partition(|image| bundle.images.values().any(|own| own == image));
+    images::of_bundle(work, &bundle.id, &bundled).await?;
+    let present = facts::list_images(work.tools, false, TOOL_WITHIN).await?;
+    let missing: Vec<&str> = others.difference(&present).map(String::as_str).collect();
+    for (pulled, image) in missing.iter().enumerate() {
+        work.progress.say(format!("pulling {image}"));
+        pull::pull(&work.paths.at(CONTAINERD), image).await.map_err(|status| ActionError::unexpected(
+            format!("the images {}", missing[pulled..].join(", ")),
+            shown::line(status.message()),
+            "let containerd reach their registry, or import them with `ctr --namespace k8s.io images import`",
+        ))?;
+    }
+    for image in &others {
+        images::pin(work, image).await?;
+    }
+    Ok(())
+}
+
+/// The manifests that this kubeadm renders for this node.
+async fn render(
+    state: &state::UpgradeStaged,
+    work: &Work<'_>,
+    kubeadm: &str,
+    config: &str,
+) -> Result<BTreeMap<String, String>, ActionError> {
+    let api_version = merge::parse(config).unwrap_or_default()["apiVersion"].take();
+    let text = format!(
+        "apiVersion: {api_version}\nkind: InitConfiguration\nlocalAPIEndpoint: {{ advertiseAddress: \"{}\" }}\n\
+         nodeRegistration: {{ name: \"{}\", criSocket: \"unix://{CONTAINERD}\" }}\n---\n{config}",
+        state.node.address, state.node.name
+    );
+    let kubeadm = Kubeadm::with_configuration(work.paths, work.tools, kubeadm, &text)?;
+    let mut rendered = kubeadm.manifests(&["control-plane", "all"]).await?;
+    rendered.extend(kubeadm.manifests(&["etcd", "local"]).await?);
+    Ok(rendered)
+}

@@ -1,0 +1,20 @@
+//! Upgrades, maintenance commands and pending reboots of this host.
+
+use quorate_plan::observation::Maintenance;
+
+use crate::{
+    durable::{self, FileError},
+    paths::Paths,
+};
+
+/// Names in Quorate's state.
+pub(crate) const UPGRADE: &str = "upgrade.json";
+pub(crate) const COMPLETED: &str = "maintenance-completed";
+
+pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
+    Ok(Maintenance {
+        reboot_required: paths.at("/run/reboot-required").exists(),
+        completed: durable::read_text(&paths.state(COMPLETED))?,
+        upgrade: durable::read_json(&paths.state(UPGRADE))?,
+    })
+}

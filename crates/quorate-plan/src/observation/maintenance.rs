@@ -1,0 +1,80 @@
+//! Upgrades and maintenance commands that hosts have recorded.
+
+use serde::{Deserialize, Serialize};
+
+use super::{HostFacts, Observation};
+use crate::{Missing, Seen, Spec};
+
+/// The state of a host's maintenance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Maintenance {
+    /// Its package manager asks for a reboot.
+    pub reboot_required: bool,
+    /// The ID of the last maintenance command that succeeded here.
+    pub completed: Option<String>,
+    /// An upgrade that is staged here and not finished.
+    pub upgrade: Option<UpgradeRecord>,
+}
+
+impl Maintenance {
+    /// A host that has none of this.
+    pub fn none() -> Seen<Self> {
+        Seen::now(Self::default())
+    }
+}
+
+/// A host's part in an upgrade.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeRecord {
+    /// The new Kubernetes version.
+    pub version: String,
+    /// The ID of the bundle that was staged.
+    pub bundle: String,
+    /// Something on this host runs the new version.
+    pub has_upgraded: bool,
+    /// The part that is being replaced, and has not been healthy since.
+    pub unverified: Option<UpgradePart>,
+}
+
+/// What an upgrade replaces at once, and rolls back together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum UpgradePart {
+    /// The four static pods.
+    ControlPlane,
+    /// The kubelet, with the programs that are installed beside it.
+    Kubelet,
+}
+
+impl UpgradeRecord {
+    /// Whether the upgrade has changed what runs on this host.
+    pub fn has_begun(&self) -> bool {
+        self.has_upgraded || self.unverified.is_some()
+    }
+}
+
+impl HostFacts {
+    /// The unfinished upgrade of this host.
+    ///
+    /// # Errors
+    /// [`Missing`] if the record was not observed.
+    pub fn upgrade(&self) -> Result<Option<&UpgradeRecord>, Missing> {
+        Ok(self.maintenance.get()?.upgrade.as_ref())
+    }
+}
+
+impl Observation {
+    /// The target of an unfinished upgrade that has changed a control-plane node.
+    pub fn upgrading_to(&self, spec: &Spec) -> Option<&str> {
+        let records = spec
+            .control_plane
+            .keys()
+            .filter_map(|node| self.host(node).ok()?.upgrade().ok()?);
+        records
+            .filter(|record| record.has_begun())
+            .map(|record| record.version.as_str())
+            .next()
+    }
+}

@@ -1,0 +1,282 @@
+//! Upgrades Kubernetes in the order of its version skew policy: all API servers, then the add-ons, then the kubelets. `docs/design/upgrade.md` has the
+//! reasons. Start at [`plan`].
+
+use std::{collections::BTreeSet, num::NonZeroUsize};
+
+use super::{
+    Draft,
+    converge::{Convergence, situation},
+    preflight,
+    replace::fitting_bundle,
+    rolling::{Roll, Visit, asked, groups, votes},
+};
+use crate::{
+    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal,
+    observation::StaticPod, state, step::Reason, version::Version,
+};
+
+/// Number of minor versions by which a kubelet may be older than the API servers.
+const KUBELET_SKEW_MAX: u32 = 3;
+
+/// A certificate must outlast the upgrade, which may pause for days.
+const CERTIFICATE_DAYS_MIN: i64 = 7;
+
+/// `apply` would give nodes the components of its file in any order, or take them back to the old version.
+pub(super) fn in_the_way(intent: &Intent, seen: &Observation) -> Option<Refusal> {
+    let version = seen.upgrading_to(&intent.spec)?;
+    let conflicts = match intent.goal {
+        Goal::Converge | Goal::Convert { .. } | Goal::Unconvert => true,
+        Goal::Upgrade { .. } => version != intent.spec.kubernetes,
+        _ => false,
+    };
+    conflicts.then(|| Refusal::UpgradeUnfinished {
+        version: version.to_owned(),
+    })
+}
+
+pub(super) fn plan(
+    intent: &Intent,
+    seen: &Observation,
+    pause_after: Option<&NodeName>,
+    parallel: NonZeroUsize,
+) -> Planning {
+    let mut draft = Draft {
+        refused: preflight::held(intent, seen),
+        ..Draft::default()
+    };
+    if let Err(refusal) = draft_upgrade(intent, seen, pause_after, parallel, &mut draft) {
+        draft.refuse(refusal);
+    }
+    draft.finish()
+}
+
+fn draft_upgrade(
+    intent: &Intent,
+    seen: &Observation,
+    pause_after: Option<&NodeName>,
+    parallel: NonZeroUsize,
+    draft: &mut Draft,
+) -> Result<(), Refusal> {
+    fitting_bundle(intent)?;
+    let spec = &intent.spec;
+    let nodes = || spec.control_plane.keys().chain(spec.workers.keys());
+    nodes().try_for_each(|node| seen.host(node)?.upgrade().map(drop))?;
+    let convergence = &Convergence::of_running(intent, seen, BTreeSet::new(), Reason::Asked)?;
+    let version = || spec.kubernetes.clone();
+    let visit = |node, state: HostState| Visit {
+        node,
+        states: vec![state],
+        old_boot: None,
+    };
+    let control_plane = |node| state::ControlPlaneUpgraded {
+        node: convergence.peer(node),
+        version: version(),
+        votes: votes(spec, node),
+    };
+    let kubelet = |node| state::KubeletUpgraded {
+        node: convergence.peer(node),
+        version: version(),
+        votes: votes(spec, node),
+        components: (!situation::foreign(seen, node)).then(|| convergence.installed()),
+    };
+    let first = nodes()
+        .next()
+        .ok_or_else(|| Missing::not_looked("a control-plane node"))?;
+    let addons = asked(
+        first,
+        state::AddonsUpgraded {
+            node: convergence.peer(first),
+            version: version(),
+        },
+    );
+    let mut roll = Roll {
+        convergence,
+        verb: "Upgrade the control plane of",
+        drains_pods: false,
+    };
+
+    let has_control_plane = spec
+        .control_plane
+        .keys()
+        .all(|node| roll.is_reached(&asked(node, control_plane(node))));
+    let is_upgraded = has_control_plane
+        && roll.is_reached(&addons)
+        && nodes().all(|node| roll.is_reached(&asked(node, kubelet(node))));
+    if !is_upgraded {
+        versions(intent, seen, draft)?;
+        // Later, the upgrade itself makes nodes unhealthy for a while, and the guard judges each interruption.
+        if seen.upgrading_to(spec).is_none() {
+            health(convergence, draft)?;
+        }
+        let (bundle, pulls) = (&intent.bundle.id, convergence.settings.adopted.is_some());
+        let steps = nodes().flat_map(|node| {
+            [
+                asked(node, state::Bundle { id: bundle.clone() }),
+                asked(
+                    node,
+                    state::UpgradeStaged {
+                        node: convergence.peer(node),
+                        version: version(),
+                        bundle: bundle.clone(),
+                        pulls,
+                    },
+                ),
+            ]
+        });
+        draft.stage(
+            seen,
+            "Stage and check the new version",
+            None,
+            steps.collect(),
+        );
+    }
+    // Once the add-ons are done, the pass over the kubelets decides which control-plane node has clients.
+    let is_past_addons = has_control_plane && roll.is_reached(&addons);
+    for node in spec.control_plane.keys() {
+        if !is_past_addons {
+            roll.add(draft, &[visit(node, control_plane(node).into())])?;
+        }
+        if pause_after == Some(node) {
+            return Ok(());
+        }
+    }
+    draft.stage(seen, "Upgrade the add-ons", None, vec![addons]);
+    (roll.verb, roll.drains_pods) = ("Upgrade the kubelet of", true);
+    for group in groups(spec, parallel, |_| true) {
+        let visits = group.iter().map(|node| visit(node, kubelet(node).into()));
+        roll.add(draft, &visits.collect::<Vec<_>>())?;
+        if pause_after.is_some_and(|node| group.contains(&node)) {
+            return Ok(());
+        }
+    }
+    let finished = nodes().map(|node| asked(node, state::UpgradeFinished {}));
+    draft.add(
+        "Clean up",
+        None,
+        finished
+            .filter(|step| !is_upgraded || !roll.is_reached(step))
+            .collect(),
+    );
+    Ok(())
+}
+
+fn block(draft: &mut Draft, node: &NodeName, reason: String) {
+    draft.refuse(Refusal::UpgradeBlocked {
+        node: node.clone(),
+        reason,
+    });
+}
+
+/// Checks the version skew policy, also for nodes that the file does not name.
+fn versions(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(), Missing> {
+    let target = Version::parse(&intent.spec.kubernetes)
+        .ok_or_else(|| Missing::not_looked("the new version"))?;
+    let mut check = |node, what: &str, running: Option<Version>, skew_max| {
+        let reason = match running {
+            None => format!("the version of its {what} is unknown"),
+            Some(running) if running > target => {
+                format!("its {what} runs {running}, and Kubernetes has no downgrade to {target}")
+            }
+            Some(running) if running.minor() + skew_max < target.minor() => format!(
+                "its {what} runs {running}, which is too old for {target}: upgrade to 1.{} first",
+                running.minor() + 1
+            ),
+            Some(_) => return,
+        };
+        block(draft, node, reason);
+    };
+    for node in intent.spec.control_plane.keys() {
+        let manifest = seen.host(node)?.manifests.get()?.get("kube-apiserver");
+        check(
+            node,
+            "API server",
+            manifest.and_then(|manifest| Version::of_image(&manifest.image)),
+            1,
+        );
+    }
+    let api = seen
+        .api()?
+        .ok_or_else(|| Missing::not_looked("the cluster's API"))?;
+    for (node, object) in api.nodes.get()? {
+        check(
+            node,
+            "kubelet",
+            Version::parse(&object.kubelet),
+            KUBELET_SKEW_MAX,
+        );
+    }
+    for (node, object) in api.nodes.get()? {
+        if object.control_plane && !intent.spec.control_plane.contains_key(node) {
+            block(
+                draft,
+                node,
+                "the cluster file does not name this control-plane node".into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// An upgrade only begins in a healthy cluster: a node that fails afterwards has failed because of it.
+fn health(convergence: &Convergence<'_>, draft: &mut Draft) -> Result<(), Refusal> {
+    let Convergence {
+        intent, spec, seen, ..
+    } = *convergence;
+    for refusal in preflight::refusals(intent, seen) {
+        draft.refuse(refusal);
+    }
+    let quorum = convergence.quorum()?;
+    let api = seen
+        .api()?
+        .ok_or_else(|| Missing::not_looked("the cluster's API"))?;
+    for node in spec.control_plane.keys().chain(spec.workers.keys()) {
+        let facts = seen.host(node)?;
+        if facts.mark.get()?.is_none() {
+            block(draft, node, "Quorate does not manage it yet: run `quorate apply` with the old version in the file".into());
+        } else if !api
+            .nodes
+            .get()?
+            .get(node)
+            .is_some_and(|object| object.ready)
+        {
+            block(draft, node, "it is not Ready".into());
+        }
+        if !spec.control_plane.contains_key(node) {
+            continue;
+        }
+        let member = quorum.by_peer_url(&convergence.peer(node).peer_url());
+        if !member.is_some_and(|(id, member)| !member.learner && quorum.healthy.contains(&id)) {
+            block(draft, node, "it is no healthy etcd voter".into());
+        }
+        for (name, pod) in facts.static_pods.get()? {
+            if let StaticPod::Failing { error } | StaticPod::NotStarted { error } = pod {
+                block(draft, node, format!("{name} does not run: {error}"));
+            }
+        }
+        for (file, fault) in facts.manifest_faults.get()? {
+            block(
+                draft,
+                node,
+                format!("/etc/kubernetes/manifests/{file}: {fault}; move it out of that folder"),
+            );
+        }
+        let needed_s =
+            (facts.machine.get()?.clock_ms / 1000).cast_signed() + CERTIFICATE_DAYS_MIN * 86_400;
+        let mut certificates = facts.pki.get()?.certificates.iter();
+        if let Some((file, _)) =
+            certificates.find(|(file, one)| *file != "kubelet.conf" && one.not_after < needed_s)
+        {
+            let risk = format!(
+                "{file} expires within {CERTIFICATE_DAYS_MIN} days: run `quorate certs renew`"
+            );
+            let refusal = Refusal::UpgradeRisk {
+                node: node.clone(),
+                risk,
+            };
+            if !refusal.accepted(&intent.accepted) {
+                draft.refuse(refusal);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Upgrades under kills and power losses: at most one voter is interrupted, no kubelet is newer than an API server, and the same command finishes.
+
+use std::num::NonZeroUsize;
+
+use quorate_exec::{StopSignal, run};
+use quorate_plan::{Goal, Intent, event::Verdict};
+use quorate_testkit::{
+    World,
+    drive::{apply, approve},
+    fixture::{Cluster, bundle, node, operator},
+    memory::{Fault, Script, Shared},
+};
+
+const NEW: &str = "1.36.3";
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+
+async fn running(cluster: Cluster) -> (World, Intent) {
+    let cluster = Cluster {
+        workers: 1,
+        local: false,
+        ..cluster
+    };
+    let shared = Shared::new(World::new(&cluster.spec()));
+    let mut intent = cluster.intent();
+    let first = apply(&shared, &intent, operator(1), Script::none()).await;
+    assert_eq!(first.verdict, Some(Verdict::Done), "{}", first.text());
+    shared.rest().await;
+    intent.spec.kubernetes = NEW.into();
+    // An upgrade leaves the pod network to `apply`.
+    let flannel = intent.bundle.images.remove_entry("flannel");
+    intent.bundle = bundle(NEW);
+    intent.bundle.images.extend(flannel);
+    intent.bundle.id = "fedcba9876543210".into();
+    intent.goal = Goal::Upgrade {
+        pause_after: None,
+        parallel: NonZeroUsize::MIN,
+    };
+    let world = shared.world().clone();
+    (world, intent)
+}
+
+fn has_new_api_servers(world: &World) -> bool {
+    CONTROL_PLANE.iter().all(|name| {
+        world.machine(&node(name)).disk.manifests["kube-apiserver"]
+            .image
+            .ends_with(NEW)
+    })
+}
+
+/// Runs the rest of the upgrade. Returns the most control-plane nodes that were down at once.
+async fn finish(shared: &Shared, intent: &Intent) -> usize {
+    let (seams, _handle) = shared.operator(operator(9), Script::none());
+    let plan = approve(&seams, intent).await.unwrap();
+    let mut most_down = 0;
+    let stop = StopSignal::new();
+    let watch = async {
+        loop {
+            {
+                let world = shared.world();
+                let down = CONTROL_PLANE.iter().filter(|name| {
+                    !["etcd", "kube-apiserver"]
+                        .iter()
+                        .all(|pod| world.machine(&node(name)).serves(pod))
+                });
+                most_down = most_down.max(down.count());
+                let has_new_kubelet = world
+                    .machines
+                    .values()
+                    .any(|machine| machine.disk.kubernetes == NEW);
+                assert!(!has_new_kubelet || has_new_api_servers(&world));
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    let (who, mut ignore) = (operator(9), drop);
+    let verdict = tokio::select! {
+        verdict = run(&plan, intent, &seams, &who, &stop, &mut ignore) => verdict,
+        never = watch => never,
+    };
+    assert_eq!(verdict, Verdict::Done);
+    shared.rest().await;
+    assert_eq!(shared.violations(), Vec::<String>::new());
+    assert!(has_new_api_servers(&shared.world()));
+    assert_eq!(shared.world().machine(&node("w-1")).disk.kubernetes, NEW);
+    let converge = Intent {
+        goal: Goal::Converge,
+        ..intent.clone()
+    };
+    assert_eq!(approve(&seams, &converge).await.unwrap().stages, []);
+    most_down
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_every_kind_of_load_balancer() {
+    let default = Cluster::default;
+    for cluster in [
+        default(),
+        Cluster {
+            shared: true,
+            ..default()
+        },
+        Cluster {
+            balancers: 0,
+            ..default()
+        },
+        Cluster {
+            balancers: 0,
+            nlb: true,
+            ..default()
+        },
+    ] {
+        let (world, intent) = running(cluster).await;
+        assert_eq!(finish(&Shared::new(world), &intent).await, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn killed_at_every_effect() {
+    let (world, intent) = running(Cluster::default()).await;
+    for (fault, loses_power) in [(Fault::KillAfter, false), (Fault::KillDuring, true)] {
+        for effect in 1.. {
+            let shared = Shared::new(world.clone());
+            let killed = apply(
+                &shared,
+                &intent,
+                operator(3),
+                Script::at(effect, fault.clone()),
+            )
+            .await;
+            if killed.verdict.is_some() {
+                assert!(effect > 40, "only {effect} effects: {}", killed.text());
+                break;
+            }
+            if loses_power {
+                shared.change(|world| {
+                    CONTROL_PLANE.iter().for_each(|name| {
+                        world.power_off(&node(name));
+                        world.power_on(&node(name));
+                    })
+                });
+            }
+            shared.rest().await;
+            assert!(finish(&shared, &intent).await <= 1, "effect {effect}");
+        }
+    }
+}

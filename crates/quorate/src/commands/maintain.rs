@@ -1,0 +1,78 @@
+//! `quorate maintain`: runs a command on nodes, one after the other.
+
+use clap::Args;
+use quorate_base::escape;
+use quorate_exec::{identity, observe};
+use quorate_plan::{Goal, Intent, intent::HostCommand};
+
+use super::{
+    nodes::{NodesArgument, ParallelArgument},
+    verb,
+};
+use crate::{
+    console::Console,
+    exit::Exit,
+    failure::Failure,
+    reach::{Reach, wanted},
+};
+
+/// Run a command on nodes one after the other, without an interruption of the API.
+///
+/// Each node is drained as for `quorate reboot`. The command runs as root, without a shell, and writes to the host's journal. If it fails, that node stays
+/// drained and no other one begins. The plan and the journal contain the command, so keep secrets out of it. Shows the plan and asks once.
+#[derive(Debug, Args)]
+#[command(before_help = "\
+Examples:
+  quorate maintain w-1 -- systemctl restart containerd
+  quorate maintain --all --reboot -- sh -c 'apt-get update && apt-get -y upgrade'")]
+pub struct Arguments {
+    #[command(flatten)]
+    nodes: NodesArgument,
+    #[command(flatten)]
+    parallel: ParallelArgument,
+    #[command(flatten)]
+    verb: verb::VerbArguments,
+    /// Reboot each node after the command.
+    #[arg(long)]
+    reboot: bool,
+    /// The command's time limit on each node, as `90s`, `30m` or `2h`.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "30m", value_parser = crate::args::seconds)]
+    timeout_s: u64,
+    /// The program and its arguments.
+    #[arg(last = true, required = true)]
+    command: Vec<String>,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// If it was refused or not completed, or the cluster is not healthy afterwards.
+pub async fn run(
+    arguments: &Arguments,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    let verb = &arguments.verb;
+    verb.check("maintain", console)?;
+    let cluster = reach.cluster_file(&verb.file.file, console)?;
+    cluster.say_warnings(console);
+    let nodes = arguments.nodes.of(&cluster.spec)?;
+    let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
+    let world = reach.world(&cluster, &intent).await?;
+    let seen = observe(&world, &intent).await;
+    let command = HostCommand {
+        id: identity::new_run_id(),
+        words: arguments.command.clone(),
+        timeout_s: arguments.timeout_s,
+    };
+    let goal = Goal::maintain(
+        &nodes,
+        arguments.parallel.workers,
+        command,
+        arguments.reboot,
+        &seen,
+    )
+    .map_err(|missing| Failure::new(Exit::Unseen, escape::text(&missing.to_string())))?;
+    let intent = Intent { goal, ..intent };
+    verb::run(verb, &cluster, &intent, &world, console, reach).await
+}
