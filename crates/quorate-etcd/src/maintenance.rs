@@ -217,6 +217,24 @@ impl Client {
         })
     }
 
+    /// Discards the history before a revision on all members, and waits until this one has freed its space. History that is gone already is no error.
+    ///
+    /// # Errors
+    /// See [`EtcdError`].
+    pub async fn compact(&self, revision: i64, within: Duration) -> Result<(), EtcdError> {
+        let request = wire::CompactionRequest {
+            revision,
+            physical: true,
+        };
+        let result: Result<wire::HeaderOnly, _> = self
+            .unary("/etcdserverpb.KV/Compact", request, within)
+            .await;
+        match result {
+            Err(error) if error.to_string().contains("revision has been compacted") => Ok(()),
+            other => other.map(drop),
+        }
+    }
+
     /// Defragments this member's database. The member does not respond to other calls meanwhile, so never defragment two members at the same time.
     ///
     /// # Errors

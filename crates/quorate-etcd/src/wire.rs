@@ -87,6 +87,14 @@ pub(crate) struct DeleteRangeResponse {
     pub deleted: i64,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct CompactionRequest {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(bool, tag = "2")]
+    pub physical: bool,
+}
+
 /// A request without fields: status, defragment, snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Empty {}

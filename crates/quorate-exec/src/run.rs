@@ -11,7 +11,7 @@ use std::{
 
 use quorate_base::escape;
 use quorate_plan::{
-    Event, Intent, Observation, Operator, Plan, Planning, Quorum, Refusal, Stage, Step,
+    Event, Goal, Intent, Observation, Operator, Plan, Planning, Quorum, Refusal, Stage, Step,
     event::Verdict,
     guard::passed_over,
     next::{Decision, Hold, Next, next},
@@ -37,7 +37,8 @@ use crate::{
 /// The run continues as long as planning again yields the rest of the approved plan. It ends with [`Verdict::More`] if the approved plan is complete
 /// and more is needed.
 ///
-/// The run releases the lock when the approved plan is complete, if it has changed nothing, or if an upgrade has failed. Otherwise the operation stays active on its hosts: any
+/// The run releases the lock when the approved plan is complete, if it has changed nothing, or if an upgrade or defragmentation has failed.
+/// Otherwise the operation stays active on its hosts: any
 /// operator's machine can complete it, and no other command can start meanwhile.
 pub async fn run<H: Hosts, I: Infra>(
     approved: &Plan,
@@ -83,8 +84,8 @@ async fn run_planned<H: Hosts, I: Infra>(
     });
     let mut held = None;
     let verdict = run.to_the_end(operator, &mut held).await;
-    // What stops an upgrade is fixed with other commands, such as `replace`. The hosts' records keep out those that would do harm.
-    let needs_a_fix = matches!(intent.goal, quorate_plan::Goal::Upgrade { .. })
+    // What stops these is fixed with other commands, such as `replace`. The hosts' records of an upgrade keep out those that would do harm.
+    let needs_a_fix = matches!(intent.goal, Goal::Upgrade { .. } | Goal::Defragment { .. })
         && matches!(
             verdict,
             Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unseen { .. }

@@ -220,6 +220,15 @@ pub enum Goal {
         /// Whether each node reboots after it.
         reboot: bool,
     },
+    /// etcd's members free unused space, one after the other. [`Goal::defragment`] creates this.
+    Defragment {
+        /// Distinguishes it from earlier defragmentations.
+        id: String,
+        /// The node that comes last, because it led etcd at the beginning.
+        last: Option<NodeName>,
+        /// Whether the history is discarded first.
+        compact: bool,
+    },
     /// All nodes run the Kubernetes version of the file.
     #[serde(rename_all = "camelCase")]
     Upgrade {
@@ -365,6 +374,8 @@ impl fmt::Display for Goal {
                     "convert --retire-old-endpoint --quiet-for {quiet_for_s}s"
                 )
             }
+            Self::Defragment { compact: true, .. } => f.write_str("etcd defrag --compact"),
+            Self::Defragment { .. } => f.write_str("etcd defrag"),
             Self::KeepOldAddress => f.write_str("convert --keep-old-endpoint"),
             Self::Restore { restore, .. } if restore.recovers => f.write_str("recover"),
             Self::Restore { .. } => f.write_str("restore"),

@@ -257,7 +257,15 @@ impl<'a> Reader<'a> {
         match ensure {
             HostState::Components(_) => self.components(stage, on),
             HostState::Rebooted(_) => self.stops_serving(stage, on, "reboots"),
-            HostState::Maintained(_) => self.stops_serving(stage, on, "is maintained"),
+            // Without space, etcd accepts no writes that an interruption could cost.
+            HostState::Defragmented(_)
+                if stage.steps.iter().all(|other| other.on == step.on)
+                    && self.seen.etcd.values().any(
+                        |view| matches!(view.get(), Ok(Some(view)) if view.is_out_of_space()),
+                    ) => {}
+            HostState::Defragmented(_) | HostState::Maintained(_) => {
+                self.stops_serving(stage, on, "is maintained")
+            }
             HostState::ControlPlaneUpgraded(_) | HostState::KubeletUpgraded(_) => {
                 self.stops_serving(stage, on, "is upgraded")
             }
@@ -382,6 +390,7 @@ impl<'a> Reader<'a> {
             | HostState::RestoreFinished(_)
             | HostState::Uncordoned(_)
             | HostState::UpgradeStaged(_)
+            | HostState::SpaceAlarmsDisarmed(_)
             | HostState::AddonsUpgraded(_)
             | HostState::UpgradeFinished(_)
             | HostState::BackupArchived(_)

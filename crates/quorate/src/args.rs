@@ -69,6 +69,8 @@ pub enum Command {
     Maintain(commands::maintain::Arguments),
     Reboot(commands::reboot::Arguments),
     #[command(subcommand)]
+    Etcd(commands::etcd::Command),
+    #[command(subcommand)]
     Certs(commands::certs::Command),
     Status(commands::status::Arguments),
     Kubeconfig(commands::kubeconfig::Arguments),

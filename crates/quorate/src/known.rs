@@ -131,6 +131,7 @@ impl Known {
             | Goal::KeepOldAddress
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
+            | Goal::Defragment { .. }
             | Goal::Maintain { .. }
             | Goal::Upgrade { .. }
             | Goal::ScheduleBackups { .. }
@@ -194,6 +195,7 @@ impl Known {
                 | Goal::KeepOldAddress
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
+                | Goal::Defragment { .. }
                 | Goal::Maintain { .. }
                 | Goal::Upgrade { .. }
                 | Goal::ScheduleBackups { .. } => false,

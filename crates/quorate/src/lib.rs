@@ -119,6 +119,7 @@ async fn command(
         Command::Maintain(arguments) => {
             Box::pin(commands::maintain::run(arguments, console, reach)).await
         }
+        Command::Etcd(command) => Box::pin(commands::etcd::run(command, console, reach)).await,
         Command::Reboot(arguments) => commands::reboot::run(arguments, console, reach).await,
         Command::Certs(command) => commands::certs::run(command, console, reach).await,
         Command::Status(arguments) => commands::status::run(arguments, console, reach).await,

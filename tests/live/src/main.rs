@@ -133,9 +133,9 @@ const CASES: &[Case] = &[
     Case {
         name: "reboot",
         full: true,
-        budget_s: 420,
+        budget_s: 600,
         kubernetes: None,
-        about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, and a worker is removed",
+        about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, etcd is defragmented, and a worker is removed",
         run: reboot::run,
     },
     Case {

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result};
 
 use crate::{
+    judge::ETCDCTL,
     load::Load,
     stage::{Stage, said},
 };
@@ -25,7 +26,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let out = kubeconfig.display().to_string();
     stage.succeed(&["kubeconfig", "-f", &file, "--out", &out])?;
     let load = Load::start(&kubeconfig)?;
-    let parts = [("reboot of all nodes", load.now())];
+    let mut parts = vec![("defragmentation", load.now())];
+    stage.succeed(&["etcd", "defrag", "--yes", "-f", &file])?;
+    parts.push(("reboot of all nodes", load.now()));
     let all = stage.succeed(&["reboot", "--all", "--yes", "-f", &file])?;
     load.finish(stage, &parts)?;
     stage.check(
@@ -46,6 +49,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         nodes.lines().count() == 4 && !nodes.contains("NotReady") && !nodes.contains("Disabled"),
     );
     maintain(stage, &file)?;
+    out_of_space(stage, &file)?;
 
     let text = std::fs::read_to_string(&file)?;
     let (before, workers) = text
@@ -91,6 +95,34 @@ fn maintain(stage: &mut Stage, file: &str) -> Result<()> {
             &format!("the command ran once on {node}, as it was typed"),
             &ran.trim(),
             &"100%n a /root",
+        );
+    }
+    Ok(())
+}
+
+/// Fills etcd with history, and raises the alarm as its quota would.
+fn out_of_space(stage: &mut Stage, file: &str) -> Result<()> {
+    stage.on_host(file, "cp-1", &format!(
+ "set -e; for i in $(seq 40); do head -c 1000000 /dev/urandom | {ETCDCTL} put /filler; done
+        id=$({ETCDCTL} endpoint status -w fields | awk '/MemberID/ {{ print $3 }}'); cd /etc/kubernetes/pki/etcd
+        curl -fsS --cacert ca.crt --cert server.crt --key server.key https://127.0.0.1:2379/v3/maintenance/alarm \
+          -d '{{\"action\": \"ACTIVATE\", \"alarm\": \"NOSPACE\", \"memberID\": \"'$id'\"}}'"))?;
+    let writes = |stage: &Stage| {
+        stage
+            .on_host(file, "cp-2", &format!("{ETCDCTL} put /filler x"))
+            .is_ok()
+    };
+    stage.check("etcd rejects writes", !writes(stage));
+    stage.succeed(&["etcd", "defrag", "--yes", "-f", file])?;
+    stage.check("etcd accepts writes again", writes(stage));
+    for node in &NODES[..3] {
+        let bytes: u64 = stage
+            .on_host(file, node, "stat -c %s /var/lib/etcd/member/snap/db")?
+            .trim()
+            .parse()?;
+        stage.check(
+            &format!("the history is gone from {node}: {bytes} bytes"),
+            bytes < 30_000_000,
         );
     }
     Ok(())

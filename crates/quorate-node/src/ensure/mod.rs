@@ -23,6 +23,7 @@ mod config_map;
 mod configuration;
 mod control_plane;
 mod control_plane_stopped;
+mod defragmented;
 mod dns_spread;
 mod dpkg_lock;
 mod drained;

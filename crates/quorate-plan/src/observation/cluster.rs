@@ -63,6 +63,11 @@ impl EtcdView {
         self.alarms.iter().cloned().chain(repeated).collect()
     }
 
+    /// Whether any member has reached its quota, so that all of them reject writes.
+    pub fn is_out_of_space(&self) -> bool {
+        self.raised().iter().any(|(kind, _)| kind == "NOSPACE")
+    }
+
     /// Errors that are about this member itself.
     pub fn own_errors(&self) -> impl Iterator<Item = &str> {
         let errors = self.errors.iter().map(String::as_str);

@@ -39,6 +39,7 @@ impl Intent {
             Goal::KeepOldAddress
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
+            | Goal::Defragment { .. }
             | Goal::Maintain { .. }
             | Goal::Upgrade { .. }
             | Goal::ScheduleBackups { .. }

@@ -11,7 +11,7 @@ use crate::{Missing, Seen, Spec};
 pub struct Maintenance {
     /// Its package manager asks for a reboot.
     pub reboot_required: bool,
-    /// The ID of the last maintenance command that succeeded here.
+    /// The ID of the last maintenance command or defragmentation that succeeded here.
     pub completed: Option<String>,
     /// An upgrade that is staged here and not finished.
     pub upgrade: Option<UpgradeRecord>,

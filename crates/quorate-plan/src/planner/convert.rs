@@ -121,6 +121,7 @@ impl<'a> Foreign<'a> {
                 | Goal::KeepOldAddress
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
+                | Goal::Defragment { .. }
                 | Goal::Maintain { .. }
                 | Goal::Upgrade { .. }
                 | Goal::ScheduleBackups { .. }

@@ -73,7 +73,7 @@ impl Goal {
 }
 
 /// The goals of operations that still hold a lock.
-fn interrupted(seen: &Observation) -> impl Iterator<Item = &Goal> {
+pub(super) fn interrupted(seen: &Observation) -> impl Iterator<Item = &Goal> {
     let claims = seen
         .hosts
         .values()

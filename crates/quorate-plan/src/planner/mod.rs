@@ -8,6 +8,7 @@ mod backups;
 mod certificates;
 mod converge;
 mod convert;
+mod defragment;
 mod emptied;
 mod exchange;
 mod leaving;
@@ -58,6 +59,9 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
             None => replace::in_place(intent, seen, node, *member),
         },
         Goal::Remove { node } => remove::plan(intent, seen, node),
+        Goal::Defragment { id, last, compact } => {
+            defragment::plan(intent, seen, id, last.as_ref(), *compact)
+        }
         Goal::Repair => repair::plan(intent, seen),
         Goal::Convert { pause_after } => convert::plan(intent, seen, *pause_after),
         Goal::Unconvert => unconvert::plan(intent, seen),

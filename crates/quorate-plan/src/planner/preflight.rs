@@ -193,6 +193,7 @@ fn made_here(intent: &Intent, seen: &Observation) -> bool {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Defragment { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

@@ -26,6 +26,7 @@ mod connections;
 mod control_plane;
 mod control_plane_stopped;
 mod control_plane_upgraded;
+mod defragmented;
 mod difference;
 mod dns_spread;
 mod drained;
@@ -67,6 +68,7 @@ mod serving_certificate_restored;
 mod shared_address;
 mod shared_address_peer_removed;
 mod shared_address_removed;
+mod space_alarms_disarmed;
 mod tokens_deleted;
 mod uncordoned;
 mod upgrade_finished;
@@ -253,6 +255,7 @@ macro_rules! host_states {
             control_plane::ControlPlane = "controlPlane",
             control_plane_stopped::ControlPlaneStopped = "controlPlaneGone",
             control_plane_upgraded::ControlPlaneUpgraded = "controlPlaneUpgraded",
+            defragmented::Defragmented = "defragmented",
             dns_spread::DnsSpread = "dnsSpread",
             drained::Drained = "drained",
             endpoint_removed::EndpointRemoved = "endpointGone",
@@ -292,6 +295,7 @@ macro_rules! host_states {
             shared_address::SharedAddress = "sharedAddress",
             shared_address_peer_removed::SharedAddressPeerRemoved = "sharedAddressPeerGone",
             shared_address_removed::SharedAddressRemoved = "sharedAddressGone",
+            space_alarms_disarmed::SpaceAlarmsDisarmed = "spaceAlarmsDisarmed",
             tokens_deleted::TokensDeleted = "tokensGone",
             uncordoned::Uncordoned = "uncordoned",
             upgrade_finished::UpgradeFinished = "upgradeFinished",

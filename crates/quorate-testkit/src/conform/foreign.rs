@@ -20,6 +20,7 @@ pub(super) fn converts(intent: &Intent) -> bool {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Defragment { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

@@ -101,7 +101,7 @@ pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
 }
 
 /// Lets certificates expire that the plan renews, puts cluster DNS on one node if the plan spreads it, and gives machines that it reboots the boot IDs in
-/// the plan. A journal does not record any of this.
+/// the plan. Raises the alarm that it disarms. A journal does not record any of this.
 fn grow_old(world: &mut World, approved: &Plan) {
     let now_s = (world.now_ms / 1000) as i64;
     for step in approved.steps() {
@@ -115,6 +115,7 @@ fn grow_old(world: &mut World, approved: &Plan) {
                     certificate.not_after = now_s;
                 }
             }
+            HostState::SpaceAlarmsDisarmed(_) => world.raise_alarm(node, "NOSPACE"),
             HostState::DnsSpread(_) => {
                 if let Some(kube) = world.kube_mut(node) {
                     kube.dns_on.get_or_insert_with(|| node.clone());

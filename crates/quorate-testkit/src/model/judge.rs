@@ -318,6 +318,7 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Defragment { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
@@ -378,6 +379,7 @@ fn is_tidy(
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Defragment { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

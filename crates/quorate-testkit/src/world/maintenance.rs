@@ -163,3 +163,28 @@ impl Effect for state::UpgradeFinished {
         Ok(())
     }
 }
+
+impl Effect for state::Defragmented {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let machine = world.machine_mut(node);
+        // Hosts report half of it as in use.
+        machine.hardware.db_bytes /= 2;
+        machine.disk.maintenance.completed = Some(self.id);
+        Ok(())
+    }
+}
+
+impl Effect for state::SpaceAlarmsDisarmed {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let (id, _) = world
+            .participant(node)
+            .ok_or_else(|| not_yet("etcd does not run"))?;
+        world
+            .clusters
+            .get_mut(&id)
+            .expect("it has a member")
+            .alarms
+            .retain(|(kind, _)| kind != "NOSPACE");
+        Ok(())
+    }
+}

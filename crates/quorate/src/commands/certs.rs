@@ -16,15 +16,15 @@ use crate::{
 Examples:
   quorate certs renew -f demo.yaml")]
 pub enum Command {
-    /// See [`RenewArguments`].
+    /// Renew certificates before they expire, without an interruption of the API.
+    ///
+    /// Renews every certificate and kubeconfig of a control-plane node if one of them expires soon, one node after the other, as `kubeadm certs renew` does.
+    /// Then restarts controller manager and scheduler there, which read them only when they start. This also works when the certificates have expired and the
+    /// API does not respond. CAs are not renewed. Shows the plan and asks once.
     Renew(RenewArguments),
 }
 
-/// Renew certificates before they expire, without an interruption of the API.
-///
-/// Renews every certificate and kubeconfig of a control-plane node if one of them expires soon, one node after the other, as `kubeadm certs renew` does.
-/// Then restarts controller manager and scheduler there, which read them only when they start. This also works when the certificates have expired and the
-/// API does not respond. CAs are not renewed. Shows the plan and asks once.
+/// Which certificates.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:

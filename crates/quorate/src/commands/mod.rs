@@ -10,6 +10,7 @@ pub mod convert;
 pub mod destroy;
 pub mod drill;
 mod edit;
+pub mod etcd;
 pub mod explain;
 pub mod hosts;
 pub mod infra;

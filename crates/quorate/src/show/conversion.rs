@@ -33,6 +33,7 @@ pub fn status(file: &Path, intent: &Intent, seen: &Observation) -> Option<String
         | Goal::Remove { .. }
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Defragment { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

@@ -35,6 +35,7 @@ pub fn expected(plan: &Plan, goal: &Goal, seen: &Observation) -> Option<Vec<Expe
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
+        | Goal::Defragment { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

@@ -1,0 +1,80 @@
+//! Frees unused space in the database of this host's etcd member, and disarms the alarms of a full one.
+
+use quorate_etcd::AlarmKind;
+use quorate_plan::{HostState, Missing, Permit, Refusal, state};
+
+use super::{ANSWER_WITHIN, Act, Work, required};
+use crate::{
+    backup::snapshot,
+    clients, durable,
+    error::ActionError,
+    facts::{self, maintenance::COMPLETED},
+};
+
+impl Act for state::Defragmented {
+    async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
+        let view = work
+            .seen
+            .etcd_at(work.node)?
+            .ok_or_else(|| Missing::not_looked("etcd"))?;
+        if self.others_write {
+            required(self, permit)?;
+        } else if view.members.len() > 1 && !view.is_out_of_space() {
+            return Err(Refusal::Unpermitted {
+                action: HostState::from(self.clone()).to_string(),
+            }
+            .into());
+        }
+        let etcd = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
+        let status = async || {
+            etcd.status(ANSWER_WITHIN)
+                .await
+                .map_err(ActionError::etcd("reading its status"))
+        };
+        if self.compacts {
+            etcd.compact(status().await?.revision, work.patience)
+                .await
+                .map_err(ActionError::etcd("compacting"))?;
+        }
+        // etcd writes a copy beside the database.
+        let data = clients::flag_of(
+            work.seen.host(work.node)?.manifests.get()?,
+            "etcd",
+            "data-dir",
+        )
+        .unwrap_or(facts::ETCD_DATA);
+        snapshot::has_room_for(&work.paths.at(data), status().await?.db_size_in_use)?;
+        etcd.defragment(work.patience)
+            .await
+            .map_err(ActionError::etcd("defragmenting"))?;
+        work.progress.say(format!(
+            "{} MiB before, {} MiB now",
+            view.db_bytes >> 20,
+            status().await?.db_size >> 20
+        ));
+        Ok(durable::write(
+            &work.paths.state(COMPLETED),
+            self.id.as_bytes(),
+            0o600,
+        )?)
+    }
+}
+
+impl Act for state::SpaceAlarmsDisarmed {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        let etcd = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
+        let alarms = etcd
+            .alarms(ANSWER_WITHIN)
+            .await
+            .map_err(ActionError::etcd("listing its alarms"))?;
+        for alarm in alarms
+            .into_iter()
+            .filter(|alarm| alarm.kind == AlarmKind::NoSpace)
+        {
+            etcd.alarm_disarm(alarm, ANSWER_WITHIN)
+                .await
+                .map_err(ActionError::etcd("disarming NOSPACE"))?;
+        }
+        Ok(())
+    }
+}
