@@ -57,7 +57,20 @@ pub(crate) async fn act<H: Hosts, I: Infra>(
             .map(|(_, steps)| stage_in_hand.act_on_lane(steps)),
     )
     .await;
+    let refusals = ends.iter().flat_map(|end| match end {
+        Err(Verdict::Refused { refusals }) => refusals.as_slice(),
+        Ok(()) | Err(_) => &[],
+    });
+    let refusals: Vec<Refusal> = refusals.cloned().collect();
+    if !refusals.is_empty() && stage.steps.iter().any(only_checks) {
+        return Err(refused(refusals));
+    }
     ends.into_iter().collect()
+}
+
+/// Whether the other hosts continue after this step has failed, so that one run finds the blockers of all.
+fn only_checks(step: &Step) -> bool {
+    matches!(step.ensure, Ensure::Host(HostState::UpgradeStaged(_)))
 }
 
 /// The queue of a step. A provider can work on several machines in parallel, so each machine has its own queue, which is also that of its host.
@@ -96,7 +109,9 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 return Ok(());
             }
             if let Err(verdict) = self.bring_to_stand(step).await {
-                self.failed.set(true);
+                if !only_checks(step) {
+                    self.failed.set(true);
+                }
                 return Err(verdict);
             }
         }

@@ -9,6 +9,7 @@ use crate::{
     durable::{self, FileError},
     error::ActionError,
     paths::Paths,
+    ticket,
 };
 
 /// The running containers of the static pod with that name.
@@ -39,13 +40,18 @@ pub(crate) async fn copy_programs(
     names: &[&str],
     folder: &Path,
 ) -> Result<(), ActionError> {
-    let mount = paths
+    let mounts = paths
         .run("image")
         .join(folder.file_name().unwrap_or_default());
-    let unmount = || tools.run(ctr().args(["images", "unmount", "--rm"]).arg(&mount));
-    durable::private_folder(&mount)?;
+    let unmount = |mount: &Path| tools.run(ctr().args(["images", "unmount", "--rm"]).arg(mount));
     // A process that was killed leaves its mount and its snapshot in containerd. Usually there is none.
-    let _ = unmount().await;
+    for left in fs::read_dir(&mounts).into_iter().flatten().flatten() {
+        let _ = unmount(&left.path()).await;
+        let _ = fs::remove_dir(left.path());
+    }
+    // containerd keeps the name of a mount until its next garbage collection.
+    let mount = mounts.join(ticket::since_boot_ms().to_string());
+    durable::private_folder(&mount)?;
     tools
         .run(ctr().args(["images", "mount", image]).arg(&mount))
         .await?;
@@ -58,7 +64,8 @@ pub(crate) async fn copy_programs(
             false => Ok(()),
         }
     });
-    unmount().await?;
+    unmount(&mount).await?;
+    fs::remove_dir(&mount).map_err(FileError::new("remove", &mount))?;
     Ok(copied?)
 }
 

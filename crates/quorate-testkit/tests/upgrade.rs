@@ -3,7 +3,11 @@
 use std::num::NonZeroUsize;
 
 use quorate_exec::{StopSignal, run};
-use quorate_plan::{Goal, Intent, event::Verdict};
+use quorate_plan::{
+    Goal, Intent,
+    event::Verdict,
+    observation::{UpgradePart, UpgradeRecord},
+};
 use quorate_testkit::{
     World,
     drive::{apply, approve},
@@ -143,4 +147,27 @@ async fn killed_at_every_effect() {
             assert!(finish(&shared, &intent).await <= 1, "effect {effect}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_node_continues_without_its_api() {
+    let (mut world, intent) = running(Cluster {
+        masters: 1,
+        ..Cluster::default()
+    })
+    .await;
+    let machine = world.machine_mut(&node("cp-1"));
+    machine.memory.pods.clear();
+    machine.disk.maintenance.upgrade = Some(UpgradeRecord {
+        version: NEW.into(),
+        bundle: intent.bundle.id.clone(),
+        has_upgraded: false,
+        unverified: Some(UpgradePart::ControlPlane),
+    });
+    let seen = world.observe(&intent);
+    let planning = quorate_plan::plan(&intent, &seen);
+    let next = quorate_plan::next::next(&planning, None, &intent, &seen)
+        .unwrap()
+        .unwrap();
+    assert_eq!(next.stage.title, "Finish or roll back the upgrade of cp-1");
 }

@@ -4,15 +4,16 @@
 //! restarts the kubelet (`kubeadm init phase kubelet-finalize`). Pods that are scheduled at the time of that restart may wait for minutes. So this
 //! module starts the kubelet with the final configuration.
 
-use std::{os::unix::fs::symlink, path::Path};
+use std::{os::unix::fs::symlink, path::Path, sync::OnceLock, time::Duration};
 
 use base64::Engine as _;
 use quorate_plan::{Permit, state};
 use zeroize::Zeroizing;
 
-use super::{Act, TOOL_WITHIN, Work, certificates::issued_here};
+use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, certificates::issued_here, node_api};
 use crate::{
     command::Command,
+    containers,
     durable::{self, FileError},
     error::ActionError,
     kubeadm::{Extra, Kubeadm},
@@ -102,6 +103,31 @@ fn pointing(text: &str) -> String {
         }
     }
     out
+}
+
+/// Waits for a new sign of life of the kubelet and its container runtime. A Node stays Ready for most of a minute without them.
+pub(super) async fn reports_again(work: &Work<'_>) -> Result<(), ActionError> {
+    const WITHIN: Duration = Duration::from_secs(120);
+    let (client, first) = (node_api(work).await?, OnceLock::new());
+    let path = format!(
+        "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}",
+        work.node
+    );
+    work.wait_for("the kubelet to report", WITHIN, || async {
+        let lease = client
+            .get(&path, ANSWER_WITHIN)
+            .await
+            .map_err(|error| shown::chain(&error))?;
+        let renewed = &lease["spec"]["renewTime"];
+        if first.get_or_init(|| renewed.clone()) == renewed {
+            return Err("it has not renewed its Lease".to_owned());
+        }
+        containers::running(work.tools)
+            .await
+            .map(drop)
+            .map_err(|error| shown::chain(&error))
+    })
+    .await
 }
 
 /// Starts the kubelet, and checks that it runs: kubeadm does not report that.

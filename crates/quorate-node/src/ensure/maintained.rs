@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_plan::{Permit, state};
+use quorate_plan::{Goal, Permit, state};
 
 use super::{Act, TOOL_WITHIN, Work, required};
 use crate::{command::Command, durable, error::ActionError, facts::maintenance::COMPLETED};
@@ -66,6 +66,11 @@ impl Act for state::Maintained {
                     "the node stays drained, and `journalctl -u {UNIT}` on it shows the output"
                 ),
             ));
+        }
+        let reboots = matches!(work.claim.intent.goal, Goal::Maintain { reboot: true, .. });
+        if !reboots && let Err(error) = super::kubelet::reports_again(work).await {
+            durable::remove(&begun)?;
+            return Err(error);
         }
         Ok(durable::rename(&begun, &work.paths.state(COMPLETED))?)
     }

@@ -266,6 +266,7 @@ impl<'a> Convergence<'a> {
         self.inherit_backups(draft, self.spec.control_plane.keys());
         self.workers(draft, &first);
         self.renew(draft);
+        super::upgrade::clean_up(self.seen, self.spec, draft);
         self.spread_dns(draft, &first);
         Ok(())
     }

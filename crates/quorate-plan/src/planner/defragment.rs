@@ -83,7 +83,9 @@ fn add(
                 bytes,
                 quota,
                 percent_max: QUOTA_PERCENT_MAX,
-            }).filter(|refusal| !refusal.accepted(&intent.accepted)).or(still_full);
+            })
+            .filter(|refusal| !refusal.accepted(&intent.accepted))
+            .or(still_full);
         }
         // API servers cannot compact a full database, because they record each compaction in it.
         let state = state::Defragmented {

@@ -29,8 +29,7 @@ impl Goal {
         parallel: NonZeroUsize,
         seen: &Observation,
     ) -> Result<Self, Missing> {
-        let is_same =
-            |goal: &&Self| matches!(goal, Self::Reboot { boots, .. } if boots.keys().eq(nodes));
+        let is_same = |goal: &&Self| matches!(goal, Self::Reboot { boots, parallel: same } if *same == parallel && boots.keys().eq(nodes));
         match interrupted(seen).find(is_same) {
             Some(goal) => Ok(goal.clone()),
             None => Ok(Self::Reboot {
@@ -56,8 +55,12 @@ impl Goal {
                 boots,
                 command: begun,
                 reboot: reboots,
-                ..
-            } => boots.keys().eq(nodes) && begun.words == command.words && *reboots == reboot,
+                parallel: same,
+            } => {
+                boots.keys().eq(nodes)
+                    && begun.words == command.words
+                    && (begun.timeout_s, *reboots, *same) == (command.timeout_s, reboot, parallel)
+            }
             _ => false,
         };
         match interrupted(seen).find(is_same) {

@@ -139,8 +139,15 @@ impl Roll<'_> {
             let leaver = Leaver::left(Some(node.clone()), [peer.address].into());
             let mut removals = convergence.backend_gone(&leaver, Reason::Asked);
             // With a shared address, its own load balancer keeps running and may have all clients.
-if convergence.spec.shared_address().is_some() { removals.push(asked(node, state::BackendRemoved { backend: node.clone() })); }
-// An earlier pass of this plan may bring clients back that are away now.
+            if convergence.spec.shared_address().is_some() {
+                removals.push(asked(
+                    node,
+                    state::BackendRemoved {
+                        backend: node.clone(),
+                    },
+                ));
+            }
+            // An earlier pass of this plan may bring clients back that are away now.
             let comes_back = convergence
                 .backend_steps(helper, node)
                 .iter()

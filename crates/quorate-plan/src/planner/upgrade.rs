@@ -11,8 +11,11 @@ use super::{
     rolling::{Roll, Visit, asked, groups, votes},
 };
 use crate::{
-    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal,
-    observation::StaticPod, state, step::Reason, version::Version,
+    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal, Spec, Step,
+    observation::{StaticPod, UpgradePart},
+    state,
+    step::Reason,
+    version::Version,
 };
 
 /// Number of minor versions by which a kubelet may be older than the API servers.
@@ -26,7 +29,10 @@ pub(super) fn in_the_way(intent: &Intent, seen: &Observation) -> Option<Refusal>
     let version = seen.upgrading_to(&intent.spec)?;
     let conflicts = match intent.goal {
         Goal::Converge | Goal::Convert { .. } | Goal::Unconvert => true,
-        Goal::Upgrade { .. } => version != intent.spec.kubernetes,
+        // A later patch release may fix what the first node has shown.
+        Goal::Upgrade { .. } => !Version::parse(version)
+            .zip(Version::parse(&intent.spec.kubernetes))
+            .is_some_and(|(begun, new)| new >= begun && new.minor() == begun.minor()),
         _ => false,
     };
     conflicts.then(|| Refusal::UpgradeUnfinished {
@@ -61,7 +67,24 @@ fn draft_upgrade(
     let spec = &intent.spec;
     let nodes = || spec.control_plane.keys().chain(spec.workers.keys());
     nodes().try_for_each(|node| seen.host(node)?.upgrade().map(drop))?;
-    let convergence = &Convergence::of_running(intent, seen, BTreeSet::new(), Reason::Asked)?;
+    let first = nodes()
+        .next()
+        .ok_or_else(|| Missing::not_looked("a control-plane node"))?;
+    // If the only control-plane node was interrupted and does not serve, its host has to finish or roll back before anything else can be observed.
+    let unverified = seen
+        .host(first)?
+        .upgrade()?
+        .and_then(|record| record.unverified);
+    let stranded = unverified.filter(|_| spec.control_plane.len() == 1 && seen.api().is_err());
+    let convergence = &match stranded {
+        Some(_) => Convergence::of_foreign(
+            intent,
+            seen,
+            situation::settings(intent, situation::machine_kind(spec, seen)?, None),
+            BTreeSet::new(),
+        ),
+        None => Convergence::of_running(intent, seen, BTreeSet::new(), Reason::Asked)?,
+    };
     let version = || spec.kubernetes.clone();
     let visit = |node, state: HostState| Visit {
         node,
@@ -79,9 +102,18 @@ fn draft_upgrade(
         votes: votes(spec, node),
         components: (!situation::foreign(seen, node)).then(|| convergence.installed()),
     };
-    let first = nodes()
-        .next()
-        .ok_or_else(|| Missing::not_looked("a control-plane node"))?;
+    if let Some(part) = stranded {
+        let step = match part {
+            UpgradePart::ControlPlane => asked(first, control_plane(first)),
+            UpgradePart::Kubelet => asked(first, kubelet(first)),
+        };
+        draft.add(
+            &format!("Finish or roll back the upgrade of {first}"),
+            None,
+            vec![step],
+        );
+        return Ok(());
+    }
     let addons = asked(
         first,
         state::AddonsUpgraded {
@@ -158,6 +190,55 @@ fn draft_upgrade(
             .collect(),
     );
     Ok(())
+}
+
+/// Deletes what an abandoned upgrade has staged, so that the next one checks everything again.
+pub(super) fn clean_up(seen: &Observation, spec: &Spec, draft: &mut Draft) {
+    let is_staged = |node: &&NodeName| {
+        matches!(
+            seen.host(node).and_then(|facts| facts.upgrade()),
+            Ok(Some(_))
+        )
+    };
+    let staged = spec
+        .control_plane
+        .keys()
+        .chain(spec.workers.keys())
+        .filter(is_staged);
+    let steps = staged
+        .map(|node| Step::on_host(node, state::UpgradeFinished {}.into(), Reason::LeftBehind));
+    draft.add("Clean up after an upgrade", None, steps.collect());
+}
+
+/// A reinstalled node is only compared with the others after its member is gone. While versions are mixed, one of them must have that of the file.
+pub(super) fn has_a_model(seen: &Observation, spec: &Spec, node: &NodeName) -> Result<(), Refusal> {
+    let others = spec.control_plane.keys().filter(|other| *other != node);
+    let running: BTreeSet<Version> = others
+        .filter_map(|other| {
+            Version::of_image(
+                &seen
+                    .host(other)
+                    .ok()?
+                    .manifests
+                    .get()
+                    .ok()?
+                    .get("kube-apiserver")?
+                    .image,
+            )
+        })
+        .collect();
+    let is_running =
+        Version::parse(&spec.kubernetes).is_some_and(|wanted| running.contains(&wanted));
+    match running.last() {
+        Some(newest) if seen.upgrading_to(spec).is_some() && !is_running => {
+            Err(Refusal::Unchangeable {
+                what: "kubernetesVersion".into(),
+                is: newest.to_string(),
+                wanted: format!("{}: name {newest} to replace {node}", spec.kubernetes),
+            })
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn block(draft: &mut Draft, node: &NodeName, reason: String) {

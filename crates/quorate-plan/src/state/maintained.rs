@@ -27,7 +27,8 @@ impl EndState for Maintained {
 
     fn profile(&self) -> Profile<'_> {
         Profile {
-            limit_s: self.command.timeout_s,
+            // The kubelet has to report afterwards.
+            limit_s: self.command.timeout_s + 300,
             change: Needed::to_interrupt(&self.node, self.votes),
             host: Some(&self.node),
             interruption: Interruption::Pods,

@@ -11,7 +11,7 @@ pub struct UpgradeFinished {}
 
 impl EndState for UpgradeFinished {
     fn sentence(&self) -> String {
-        "files of the previous version are deleted".to_owned()
+        "files of other versions are deleted".to_owned()
     }
 
     fn details(&self) -> Vec<String> {

@@ -10,7 +10,8 @@ use super::{Staged, configuration, new_program, supersedes};
 use crate::{
     clients,
     ensure::{
-        ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, config_map, note, own_api,
+        ANSWER_WITHIN, Act, TOOL_WITHIN, Work, cluster_config::local_kubeconfig, config_map, note,
+        own_api,
     },
     error::ActionError,
     facts,
@@ -19,6 +20,11 @@ use crate::{
 };
 
 const PROXY: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
+
+const ADDONS: [(&str, &str); 2] = [("kube-proxy", PROXY), ("coredns", facts::DNS)];
+
+/// The annotation with a workload's previous image, for the rollback of a rollout that was interrupted.
+const PREVIOUS: &str = "quorate/previous-image";
 
 /// A rollout has failed if it replaces no pod for this long.
 const STALLED_MAX: Duration = Duration::from_secs(300);
@@ -53,13 +59,31 @@ impl Act for state::AddonsUpgraded {
         ])
         .await?;
 
-        for (name, path) in [("kube-proxy", PROXY), ("coredns", facts::DNS)] {
+        for (name, path) in ADDONS {
             if let Some(image) = staged.images.get(name) {
                 roll_out(work, &client, name, path, image).await?;
             }
         }
         note(&client, Self::NOTE, &self.version).await
     }
+}
+
+/// Checks that all pods of the add-ons run. Otherwise their rollouts would stall, after the control plane is upgraded.
+pub(super) async fn are_available(work: &Work<'_>, client: &Client) -> Result<(), ActionError> {
+    for (name, path) in ADDONS {
+        work.wait_for(&format!("all pods of {name}"), TOOL_WITHIN, || async {
+            let object = clients::present(client.get(path, ANSWER_WITHIN).await)
+                .map_err(|error| shown::chain(&error))?;
+            let rolls =
+                object.filter(|object| object["spec"]["updateStrategy"]["type"] != "OnDelete");
+            rolls
+                .as_ref()
+                .and_then(unfinished)
+                .map_or(Ok(()), |(_, state)| Err(state))
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 /// Gives a workload the new image, and the previous one again if its rollout stalls. One that the cluster does not have is not created.
@@ -82,8 +106,13 @@ async fn roll_out(
             .say(format!("{name} keeps its image {previous}"));
         return Ok(());
     }
+    let noted = object["metadata"]["annotations"][PREVIOUS].as_str();
+    let previous = noted.filter(|_| previous == image).unwrap_or(previous);
     let set = async |image: &str| {
-        let patch = json!({ "spec": { "template": { "spec": { "containers": [{ "name": container["name"], "image": image }] } } } });
+        let patch = json!({
+            "metadata": { "annotations": { PREVIOUS: previous } },
+            "spec": { "template": { "spec": { "containers": [{ "name": container["name"], "image": image }] } } },
+        });
         client
             .patch(path, PatchKind::Strategic, &patch, ANSWER_WITHIN)
             .await

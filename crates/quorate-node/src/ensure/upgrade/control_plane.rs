@@ -54,7 +54,13 @@ impl Act for state::ControlPlaneUpgraded {
         };
         work.progress
             .say("the new version is not healthy: rolling back");
-        let keeps_etcd = !may_downgrade_etcd(work, version(&old["etcd"]), version(&new["etcd"]));
+        // If the new etcd does not run, the old one is tried in any case: it refuses data of a newer cluster version.
+        let status = clients::etcd(paths, clients::LOCAL_ETCD)?
+            .status(ANSWER_WITHIN)
+            .await;
+        let keeps_etcd = status.is_ok_and(|status| {
+            !may_downgrade_etcd(work, version(&old["etcd"]), Version::parse(&status.version))
+        });
         if keeps_etcd {
             old.insert("etcd", new["etcd"].clone());
         }
@@ -63,6 +69,10 @@ impl Act for state::ControlPlaneUpgraded {
                 previous.settle(keeps_etcd)?;
                 "it was rolled back, and the previous version is healthy".to_owned()
             }
+            Err(again) if !self.votes => format!(
+                "the rollback failed too ({}): restore the backup with the previous version in the cluster file",
+                shown::chain(&again)
+            ),
             Err(again) => format!(
                 "the rollback failed too ({}): run `quorate replace {}`",
                 shown::chain(&again),

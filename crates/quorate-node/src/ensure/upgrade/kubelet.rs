@@ -9,7 +9,10 @@ use crate::{
     bundle::{Manifest, Role},
     command::{Command, SEARCH},
     durable::{self, FileError},
-    ensure::{Act, TOOL_WITHIN, Work, components, drained::is_ready, own_node, packages, required},
+    ensure::{
+        Act, TOOL_WITHIN, Work, components, drained::is_ready, kubelet::reports_again, own_node,
+        packages, required,
+    },
     error::ActionError,
     paths::Paths,
     shown,
@@ -54,9 +57,11 @@ impl Act for state::KubeletUpgraded {
         if self.components.is_some() {
             work.systemctl(&["restart", "containerd.service"]).await?;
         }
-        let outcome = match restart(work, |reported| reported != Version::parse(&self.version))
-            .await
-        {
+        let is_back = async {
+            restart(work, |reported| reported != Version::parse(&self.version)).await?;
+            reports_again(work).await
+        };
+        let outcome = match is_back.await {
             Ok(()) => {
                 previous.settle(false)?;
                 "it was rolled back, and the node stays drained; `journalctl -u kubelet` on it shows more".to_owned()

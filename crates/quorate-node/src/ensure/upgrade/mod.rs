@@ -96,12 +96,17 @@ fn supersedes(new: &str, old: &str) -> bool {
 impl Act for state::UpgradeFinished {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let staged: Staged = durable::read_json(&Staged::path(work.paths))?.unwrap_or_default();
+        // After an abandoned upgrade, the old images are the ones that run.
+        let record = work.seen.host(work.node)?.upgrade()?;
+        let is_complete =
+            record.is_some_and(|record| record.version == work.claim.intent.spec.kubernetes);
         for image in facts::list_images(work.tools, true, TOOL_WITHIN).await? {
             // Running pods still use the old sandbox image.
-            if staged
-                .images
-                .iter()
-                .any(|(role, new)| role != "pause" && supersedes(new, &image))
+            if is_complete
+                && staged
+                    .images
+                    .iter()
+                    .any(|(role, new)| role != "pause" && supersedes(new, &image))
             {
                 work.tools
                     .run(ctr().args(["images", "label", &image, "io.cri-containerd.pinned="]))

@@ -67,11 +67,9 @@ impl Act for state::UpgradeStaged {
             let old = configuration::at_version(&config, &running, &Staged::default())?;
             let new = configuration::at_version(&config, &self.version, &staged)?;
             let new_kubeadm = new_program(work, "kubeadm");
-            let old_kubeadm = if running == self.version {
-                &new_kubeadm
-            } else {
-                "kubeadm"
-            };
+            let has_begun =
+                running == self.version || facts.upgrade()?.is_some_and(UpgradeRecord::has_begun);
+            let old_kubeadm = if has_begun { &new_kubeadm } else { "kubeadm" };
             staged.old = render(self, work, old_kubeadm, &old).await?;
             staged.new = render(self, work, &new_kubeadm, &new).await?;
             if has_images {
@@ -81,14 +79,15 @@ impl Act for state::UpgradeStaged {
             // All nodes would find the same.
             if intent.spec.control_plane.keys().next() == Some(work.node) {
                 checks::webhooks(&client, &mut found).await?;
+                if !has_begun {
+                    found.attempt(super::addons::are_available(work, &client).await);
+                }
             }
         }
         judge(work, found)?;
 
         durable::write_json(&Staged::path(paths), &staged)?;
-        let earlier = facts
-            .upgrade()?
-            .filter(|record| record.version == self.version);
+        let earlier = facts.upgrade()?;
         let record = UpgradeRecord {
             version: self.version.clone(),
             bundle: self.bundle.clone(),

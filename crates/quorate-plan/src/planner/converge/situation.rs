@@ -393,7 +393,7 @@ pub(in crate::planner) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(
     {
         let is_newer = Version::parse(&spec.kubernetes) > Version::parse(&config.kubernetes);
         let advice = if is_newer {
-            ": run `quorate upgrade`"
+            ": only `quorate upgrade` changes it"
         } else {
             ""
         };
