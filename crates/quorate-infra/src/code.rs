@@ -97,23 +97,25 @@ lint checks the quorum, and reports a warning if the other control-plane nodes k
     "To destroy a cluster on purpose, use `terraform destroy`, which asks for confirmation.";
 
     MachineUnknown = "machine-unknown", "a machine that may be a control-plane node",
-    "The plan destroys, replaces or stops a machine, and its role is unknown: neither its tag `quorate/role`, nor its name, nor a cluster file.",
+    "The plan destroys, replaces or stops a machine, and its role is unknown: neither its tag `quorate/role`, nor its name, nor a cluster file \
+identifies it.",
     "use `-f` with the cluster file, which has the addresses of control-plane nodes, or tag the machine with its role: `quorate/role` is `master` or `worker`",
     "";
 
     NotJudged = "not-judged", "a change that may affect the control plane",
-    "This lint has no exact rule for that type of resource or action, and by its name or because nothing says otherwise it may end, stop or cut off \
-a control-plane node.",
+    "This lint has no exact rule for that type of resource or action. Its name suggests, or nothing rules out, that it may terminate, stop or cut \
+off a control-plane node.",
     "look up what it does to the control-plane nodes before you apply it; a scaling group of workers is known by its tag `quorate/role = worker`, or by `worker` in its name",
-    "Scaling groups and launch templates end machines that are not in the plan, Terraform actions run beside its changes, and load balancers and \
-firewalls of other clouds are the way to the API. With `-f` a group is passed over where every control-plane node of the cluster is another machine of the plan. \
-Changes that nothing connects with a control plane are listed as not judged, and are no error.";
+    "Scaling groups and launch templates can terminate machines that are not in the plan. Terraform actions run in addition to the planned changes. \
+Load balancers and firewalls of other clouds may carry the API's traffic. With `-f` the lint skips a scaling group if every control-plane node is a \
+separate machine in the plan. Changes unrelated to a control plane are listed as not judged, and are not errors.";
 
     AddressLost = "address-lost", "an address or a name of the API is removed",
     "Kubeconfigs, kubelets and certificates contain it. Clients that use it lose the API, and AWS does not return a released address.",
     "keep it until no client uses it: move kubeconfigs and kubelets to the endpoint's name first",
-    "It is about addresses and network interfaces of control-plane nodes, and DNS records that point to them or to the API's load balancer. A record that is \
-changed to another target is a warning: that is how you replace a load balancer. With `-f` so is what is not the endpoint of the cluster file.";
+    "The check covers addresses and network interfaces of control-plane nodes, and DNS records that point to them or to the API's load balancer. A \
+record that is changed to another target is a warning: that is how you replace a load balancer. With `-f`, an address or name other than \
+the cluster file's endpoint is also only a warning.";
 
     TagRefused = "tag-refused", "EC2 refuses a tag of the plan",
     "The machine shows its tags in its metadata (`instance_metadata_tags`). Keys with a `/` or a space are refused there: the apply fails half way.",

@@ -208,13 +208,13 @@ openings! {
     "apiserver-balanced": Balancer => Master, Tcp 6443..=6443, by "kube-apiserver", "traffic and health checks of the load balancer";
     "apiserver": Node => Master, Tcp 6443..=6443, by "kube-apiserver", "pods and hosts that use the service `kubernetes`, whose endpoints are the control-plane nodes; these also check each other's API servers";
     "etcd-client": Master => Master, Tcp 2379..=2379, by "etcd", "control-plane nodes check each other's etcd members";
-    "etcd-peer": Master => Master, Tcp 2380..=2380, by "etcd", "etcd among its members";
+    "etcd-peer": Master => Master, Tcp 2380..=2380, by "etcd", "etcd peer traffic";
     "kubelet": Master => Node, Tcp 10250..=10250, by "kubelet", "API server to kubelet: logs, exec, metrics";
     "kubelet-metrics": Worker => Node, Tcp 10250..=10250, with MetricsServer, by "kubelet", "metrics-server, wherever it runs";
     "vxlan": Node => Node, Udp 8472..=8472, with Vxlan, "Flannel; unauthenticated: hosts that can send here can inject pod traffic";
     "bgp": Node => Node, Tcp 179..=179, with Bgp, "a pod network that speaks BGP";
     "wireguard": Node => Node, Udp 51820..=51820, with Wireguard, "a pod network inside WireGuard";
-    "nodes-tcp-low": Node => Node, Tcp 1..=21, "nodes among each other, as Kubernetes expects: node ports, kubelets, pods in the host's network; SSH and etcd stay closed";
+    "nodes-tcp-low": Node => Node, Tcp 1..=21, "node-to-node traffic, as Kubernetes expects: node ports, kubelets, pods in the host's network; SSH and etcd stay closed";
     "nodes-tcp": Node => Node, Tcp 23..=2378, "as above";
     "nodes-tcp-high": Node => Node, Tcp 2381..=65535, "as above";
     "nodes-udp": Node => Node, Udp 1..=65535, "as above";

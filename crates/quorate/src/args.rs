@@ -134,7 +134,7 @@ pub enum Output {
 /// How data is written.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct OutputArgument {
-    /// How to write it: text for people, json for programs.
+    /// Output format: text for people, json for programs.
     #[arg(
         short,
         long,

@@ -23,7 +23,7 @@ locals {
 }
 
 output "quorate_cluster" {
-  description = "The cluster as Quorate reads it, and the only output it reads. `version` changes when a key changes its meaning or goes; keys may be added without."
+  description = "Description of the cluster, and the only output that Quorate reads. `version` changes when a key is removed or changes its meaning, but not when one is added."
   value = {
     version = 1
     name    = var.name
@@ -46,37 +46,37 @@ output "quorate_cluster" {
 }
 
 output "masters" {
-  description = "Masters: name, instance id, private address, zone, etcd's volume."
+  description = "Control-plane nodes: name, instance ID, private address, zone, etcd volume."
   value       = local.masters_out
 }
 
 output "workers" {
-  description = "Workers: name, instance id, private address, zone."
+  description = "Workers: name, instance ID, private address, zone."
   value       = local.workers_out
 }
 
 output "balancer_dns_name" {
-  description = "The balancer's own name. For a record of yours to point to, never for certificates and kubeconfigs."
+  description = "DNS name that AWS assigned to the load balancer. Point your DNS record to it. Never use it in certificates or kubeconfigs."
   value       = aws_lb.api.dns_name
 }
 
 output "balancer_zone_id" {
-  description = "Route 53 zone of the balancer's own name, for an alias record."
+  description = "Route 53 zone ID of the load balancer, for an alias record."
   value       = aws_lb.api.zone_id
 }
 
 output "balancer_addresses" {
-  description = "Fixed addresses of the balancer by zone, where they were asked for."
+  description = "Static addresses of the load balancer by zone, if configured."
   value       = local.balancer_addresses
 }
 
 output "target_group_arn" {
-  description = "Target group that masters are registered in."
+  description = "Target group in which the control-plane nodes are registered."
   value       = aws_lb_target_group.api.arn
 }
 
 output "security_group_ids" {
-  description = "The module's security groups: balancer, master, worker, node. A worker that was made elsewhere needs `worker` and `node`."
+  description = "The module's security groups, with the keys `balancer`, `master`, `worker` and `node`. A worker created outside the module needs `worker` and `node`."
   value       = local.groups
 }
 

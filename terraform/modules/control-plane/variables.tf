@@ -1,5 +1,5 @@
 variable "name" {
-  description = "Name of the cluster, as in the cluster file. Every resource is called by it."
+  description = "Name of the cluster, as in the cluster file. Resource names are derived from it."
   type        = string
 
   validation {
@@ -17,7 +17,7 @@ variable "vpc_id" {
 }
 
 variable "subnet_ids" {
-  description = "Subnet of each availability zone that machines may go to, by zone: `{ eu-central-1a = \"subnet-…\" }`. Three zones where three masters shall survive the loss of one; a single zone is refused for more than one master."
+  description = "Subnets for the machines, by availability zone: `{ eu-central-1a = \"subnet-…\" }`. Three control-plane nodes need three zones to survive a zone failure. A single zone is refused for more than one control-plane node."
   type        = map(string)
 
   validation {
@@ -29,7 +29,7 @@ variable "subnet_ids" {
 # Control-plane nodes
 
 variable "master_count" {
-  description = "How many masters, called cp-1, cp-2, …: 1, 3 or 5. Not used where `masters` names them."
+  description = "Number of control-plane nodes: 1, 3 or 5, named cp-1, cp-2, … Ignored if `masters` is set."
   type        = number
   default     = 3
 
@@ -41,11 +41,11 @@ variable "master_count" {
 
 variable "masters" {
   description = <<-EOT
-    Masters by name, where the count is not enough. Names are those of the nodes.
-    - `zone`: its availability zone. Default: by the number at the end of its name, so that cp-1 and cp-4 share the first zone; a name without a number needs one. A master stays in the zone that it was made in.
-    - `instance_type`: default `master_instance_type`. Changing it stops the machine: one master at a time, each after the cluster is healthy again.
-    - `leaving`: is about to be removed, and does not count: with it a fourth machine may be there while one takes another's place.
-    - `adopted`: a machine that was there before this module and keeps everything it has: disks, metadata options, user data, key, address. Security groups and tags are added, nothing else changes. `instance_type` and `security_group_ids` say what it has now, and so does `source_dest_check`; `tags` wins over the module's. `metadata_tags` says that the machine shows its tags in its metadata (`instance_metadata_tags`): EC2 refuses keys with `/` there, and the module writes `:` instead.
+    Control-plane nodes by node name. Use it instead of `master_count` to configure individual nodes.
+    - `zone`: the availability zone. By default the number at the end of the name selects it, so cp-1 and cp-4 share the first zone. Required if the name has no number. A node stays in the zone in which it was created.
+    - `instance_type`: defaults to `master_instance_type`. A change stops the machine, so change one node at a time and wait until the cluster is healthy again.
+    - `leaving`: the node is about to be removed and is not counted. This allows a fourth machine during a replacement.
+    - `adopted`: an existing machine. It keeps its disks, metadata options, user data, key and address; the module only adds security groups and tags. Set `instance_type`, `security_group_ids` and `source_dest_check` to its current values. `tags` overrides the module's tags. Set `metadata_tags` if the machine has `instance_metadata_tags` enabled: EC2 then refuses tag keys with `/`, so the module writes `:` instead.
   EOT
   type = map(object({
     zone          = optional(string)
@@ -73,24 +73,24 @@ variable "masters" {
 }
 
 variable "ami_id" {
-  description = "Image of new machines: Debian 12 or another that the cluster's components know. Changing it changes no machine that is there."
+  description = "Image of new machines: Debian 12, or another that the cluster's components support. A change does not affect existing machines."
   type        = string
 }
 
 variable "master_instance_type" {
-  description = "Instance type of masters."
+  description = "Instance type of control-plane nodes."
   type        = string
   default     = "t3.large"
 }
 
 variable "key_name" {
-  description = "EC2 key pair of new machines, which operators get in with. Without one the image has to bring keys or a certificate authority for SSH. Changing it changes no machine that is there."
+  description = "EC2 key pair for SSH access to new machines. Without one, the image must contain SSH keys or an SSH certificate authority. A change does not affect existing machines."
   type        = string
   default     = null
 }
 
 variable "user_data" {
-  description = "User data of new machines. Anybody on the machine can read it, so it must hold no secret; changing it changes no machine that is there."
+  description = "User data of new machines. Every process on the machine can read it, so it must contain no secrets. A change does not affect existing machines."
   type        = string
   default     = null
 
@@ -112,7 +112,7 @@ variable "root_volume_size" {
 }
 
 variable "etcd_volume" {
-  description = "etcd's own volume of each new master: gp3, encrypted. `size` in GiB, `iops` 3000 to 16000, `throughput` in MiB/s. A volume of its own keeps images and logs from filling etcd's disk or slowing its syncs. Null: etcd lives on the root volume."
+  description = "Dedicated etcd volume of each new control-plane node: gp3, encrypted. `size` in GiB, `iops` 3000 to 16000, `throughput` in MiB/s. It keeps images and logs from filling etcd's disk or slowing its syncs. With `null`, etcd uses the root volume."
   type = object({
     size       = optional(number, 20)
     iops       = optional(number, 3000)
@@ -127,31 +127,31 @@ variable "etcd_volume" {
 }
 
 variable "kms_key_id" {
-  description = "ARN of the KMS key of new volumes. Default: the account's own key for EBS. Changing it changes no volume that is there."
+  description = "ARN of the KMS key for new volumes. Default: the account's default EBS key. A change does not affect existing volumes."
   type        = string
   default     = null
 }
 
 variable "detailed_monitoring" {
-  description = "Metrics every minute instead of every five, which CloudWatch charges for."
+  description = "Whether to collect metrics every minute instead of every five. CloudWatch charges for this."
   type        = bool
   default     = false
 }
 
 variable "protection" {
-  description = "Termination protection of new masters, and deletion protection of the balancer. It is lifted for one machine when that machine's etcd member is gone, and for all only to destroy the cluster."
+  description = "Termination protection of new control-plane nodes, and deletion protection of the load balancer. Disable it for one machine after its etcd member is removed, and for all machines only to destroy the cluster."
   type        = bool
   default     = true
 }
 
 variable "master_policy_arns" {
-  description = "IAM policies of masters, by a name of your own. None is needed: Kubernetes as set up here calls no AWS API."
+  description = "IAM policies of control-plane nodes, keyed by any name. None is required: this Kubernetes setup calls no AWS API."
   type        = map(string)
   default     = {}
 }
 
 variable "iam_permissions_boundary" {
-  description = "Permissions boundary of the roles that are made."
+  description = "Permissions boundary of the IAM roles that the module creates."
   type        = string
   default     = null
 }
@@ -159,7 +159,7 @@ variable "iam_permissions_boundary" {
 # Workers
 
 variable "worker_count" {
-  description = "How many workers, called w-1, w-2, …: 0 to 5000."
+  description = "Number of workers: 0 to 5000, named w-1, w-2, …"
   type        = number
   default     = 0
 
@@ -176,7 +176,7 @@ variable "worker_instance_type" {
 }
 
 variable "worker_policy_arns" {
-  description = "IAM policies of workers, by a name of your own."
+  description = "IAM policies of workers, keyed by any name."
   type        = map(string)
   default     = {}
 }
@@ -184,7 +184,7 @@ variable "worker_policy_arns" {
 # Endpoint and load balancer
 
 variable "endpoint_host" {
-  description = "The API's name, which you own: `api.prod.example.com`. It is in every certificate and kubeconfig for as long as the cluster lives, so the balancer's own name will not do: with another balancer it would be another."
+  description = "DNS name of the API, in a domain that you own: `api.prod.example.com`. Every certificate and kubeconfig contains it for the lifetime of the cluster. The load balancer's AWS name is refused, because it changes when the load balancer is replaced."
   type        = string
 
   validation {
@@ -194,7 +194,7 @@ variable "endpoint_host" {
 }
 
 variable "dns" {
-  description = "Who makes the endpoint's name resolve. `none`: you do. `private_zone`: a new private zone of this VPC for that name alone, with an alias record. `existing_zone`: an alias record in the zone `dns_zone_id`."
+  description = "How the endpoint's DNS record is created. `none`: you create it. `private_zone`: an alias record in a new private zone of this VPC, for that name only. `existing_zone`: an alias record in the zone `dns_zone_id`."
   type        = string
   default     = "none"
 
@@ -211,31 +211,31 @@ variable "dns_zone_id" {
 }
 
 variable "dns_zone_name" {
-  description = "Name of the new zone with `dns = \"private_zone\"`. Default: the endpoint's full name. A parent domain makes every other name in it unresolvable in the VPC, unless you add its records to the zone. Changing it changes no zone that is there."
+  description = "Name of the new zone with `dns = \"private_zone\"`. Default: the endpoint's full name. If you use a parent domain, its other names stop resolving in the VPC, unless you add their records to the zone. A change does not affect an existing zone."
   type        = string
   default     = null
 }
 
 variable "endpoint_public" {
-  description = "Whether the balancer faces the internet. Then `api_cidrs` says to whom; it has to name the addresses that nodes come from too (their NAT gateways), and `balancer_subnet_ids` public subnets."
+  description = "Whether the load balancer is internet-facing. If so, `api_cidrs` must list all clients, including the nodes' NAT gateways, and `balancer_subnet_ids` must be public subnets."
   type        = bool
   default     = false
 }
 
 variable "balancer_subnet_ids" {
-  description = "Subnet of each zone that the balancer stands in. Default: `subnet_ids`. Public ones for an internet-facing balancer."
+  description = "Subnets of the load balancer, by zone. Default: `subnet_ids`. An internet-facing load balancer needs public subnets."
   type        = map(string)
   default     = null
 }
 
 variable "balancer_private_ips" {
-  description = "Fixed address of the balancer in each zone, for an internal one. All zones or none."
+  description = "Static addresses of an internal load balancer, by zone. Set all zones or none."
   type        = map(string)
   default     = {}
 }
 
 variable "balancer_static_public_ips" {
-  description = "Whether an internet-facing balancer gets an Elastic IP in each zone, so that its addresses never change."
+  description = "Whether an internet-facing load balancer gets an Elastic IP in each zone, so that its addresses never change."
   type        = bool
   default     = false
 }
@@ -243,7 +243,7 @@ variable "balancer_static_public_ips" {
 # Access
 
 variable "api_cidrs" {
-  description = "Networks that may reach the API through the balancer, besides the nodes, by a name of your own: `{ office = \"203.0.113.0/24\" }`."
+  description = "Networks that may reach the API through the load balancer, in addition to the nodes. Keyed by any name: `{ office = \"203.0.113.0/24\" }`."
   type        = map(string)
   default     = {}
 
@@ -254,13 +254,13 @@ variable "api_cidrs" {
 }
 
 variable "api_security_group_ids" {
-  description = "Security groups whose machines may reach the API through an internal balancer, by a name of your own."
+  description = "Security groups that may reach the API through an internal load balancer, keyed by any name."
   type        = map(string)
   default     = {}
 }
 
 variable "ssh_cidrs" {
-  description = "Networks that may reach the machines by SSH, by a name of your own: a bastion, a VPN."
+  description = "Networks with SSH access to the machines, such as a bastion or a VPN, keyed by any name."
   type        = map(string)
   default     = {}
 
@@ -271,13 +271,13 @@ variable "ssh_cidrs" {
 }
 
 variable "ssh_security_group_ids" {
-  description = "Security groups whose machines may reach the machines by SSH, by a name of your own."
+  description = "Security groups with SSH access to the machines, keyed by any name."
   type        = map(string)
   default     = {}
 }
 
 variable "node_port_cidrs" {
-  description = "Networks that may reach node ports (30000 to 32767) of workers, by a name of your own. Default: nobody."
+  description = "Networks that may reach the workers' node ports (30000 to 32767), keyed by any name. Default: none."
   type        = map(string)
   default     = {}
 
@@ -288,13 +288,13 @@ variable "node_port_cidrs" {
 }
 
 variable "egress_cidrs" {
-  description = "Where machines may open connections to, on the ports that the matrix names: registries, packages, DNS, time. By a name of your own."
+  description = "Networks that the machines may connect to, keyed by any name. Only the ports in the port matrix are open: registries, packages, DNS and NTP."
   type        = map(string)
   default     = { anywhere = "0.0.0.0/0" }
 }
 
 variable "port_features" {
-  description = "Rows of the port matrix that hold only with something: `vxlan` (Flannel), `bgp`, `wireguard`, `metrics_server`, `http_packages` (package mirrors without TLS)."
+  description = "Optional rows of the port matrix to enable: `vxlan` (Flannel), `bgp`, `wireguard`, `metrics_server`, `http_packages` (package mirrors without TLS)."
   type        = set(string)
   default     = ["vxlan", "http_packages"]
 
@@ -305,13 +305,13 @@ variable "port_features" {
 }
 
 variable "additional_security_group_ids" {
-  description = "Security groups of your own that all new machines get besides the module's, for what your workloads need: databases, peers, egress."
+  description = "Additional security groups for all new machines, for the traffic of your workloads: databases, peers, egress."
   type        = list(string)
   default     = []
 }
 
 variable "tags" {
-  description = "Tags of everything that is made."
+  description = "Tags for all resources that the module creates."
   type        = map(string)
   default     = {}
 }

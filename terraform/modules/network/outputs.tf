@@ -1,19 +1,19 @@
 output "vpc_id" {
-  description = "Id of the VPC, new or existing."
+  description = "ID of the VPC, new or existing."
   value       = local.vpc_id
 }
 
 output "private_subnet_ids" {
-  description = "Private subnet of each zone: what the control plane module takes as `subnet_ids`."
+  description = "Private subnets by zone. Pass them to the `control-plane` module as `subnet_ids`."
   value       = local.private_subnet_ids
 }
 
 output "public_subnet_ids" {
-  description = "Public subnet of each zone, for an internet-facing balancer."
+  description = "Public subnets by zone, for an internet-facing load balancer."
   value       = local.public_subnet_ids
 }
 
 output "nat_public_ips" {
-  description = "Public addresses that private subnets of a new VPC are seen from, by zone of the NAT gateway. An internet-facing balancer has to admit them: that is where nodes come from."
+  description = "Public addresses of a new VPC's NAT gateways, by zone. Nodes connect from these addresses, so an internet-facing load balancer must allow them."
   value       = { for zone, address in aws_eip.nat : zone => address.public_ip }
 }

@@ -1,5 +1,5 @@
 variable "name" {
-  description = "Name of the cluster: every resource made here is called by it."
+  description = "Name of the cluster. Resource names are derived from it."
   type        = string
 
   validation {
@@ -9,7 +9,7 @@ variable "name" {
 }
 
 variable "cidr" {
-  description = "Addresses of a new VPC, a /16 to a /22. Must not overlap with the cluster's pod and service networks (10.244.0.0/16 and 10.96.0.0/12 by default)."
+  description = "CIDR block of a new VPC, from /16 to /22. Must not overlap with the cluster's pod and service networks (10.244.0.0/16 and 10.96.0.0/12 by default)."
   type        = string
   default     = "10.0.0.0/16"
 
@@ -20,7 +20,7 @@ variable "cidr" {
 }
 
 variable "zones" {
-  description = "Availability zones of a new VPC, one private and one public subnet each. Append to the list only: a subnet's addresses follow from its zone's place in it."
+  description = "Availability zones of a new VPC. Each gets one private and one public subnet. Only append to the list: a zone's position determines the addresses of its subnets."
   type        = list(string)
   default     = []
 
@@ -31,7 +31,7 @@ variable "zones" {
 }
 
 variable "nat" {
-  description = "How private subnets reach the internet (registries, packages). `per_zone`: a NAT gateway in each zone, so that the loss of a zone costs only that zone. `single`: one for all, cheaper, and its zone takes the way out of the others with it. `none`: not at all; images and packages come from inside the VPC."
+  description = "How private subnets reach the internet (registries, packages). `per_zone`: a NAT gateway in each zone, so a zone failure affects only that zone. `single`: one shared gateway, which is cheaper; if its zone fails, all zones lose internet access. `none`: no internet access; images and packages must come from inside the VPC."
   type        = string
   default     = "per_zone"
 
@@ -42,7 +42,7 @@ variable "nat" {
 }
 
 variable "existing" {
-  description = "A VPC that you have, instead of a new one: its id, and a subnet for each zone. `private_subnet_ids` is where machines go, `public_subnet_ids` where an internet-facing balancer would. Each is looked up, and refused when it lies in another VPC or another zone than is said here."
+  description = "An existing VPC to use instead of a new one: its ID, and its subnets by zone. `private_subnet_ids` is for the machines, `public_subnet_ids` for an internet-facing load balancer. The module looks up each subnet, and refuses it if its VPC or zone does not match."
   type = object({
     vpc_id             = string
     private_subnet_ids = map(string)
@@ -52,7 +52,7 @@ variable "existing" {
 }
 
 variable "tags" {
-  description = "Tags of everything that is made."
+  description = "Tags for all resources that the module creates."
   type        = map(string)
   default     = {}
 }

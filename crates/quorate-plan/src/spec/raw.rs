@@ -130,8 +130,8 @@ groups! {
 
     /// The API's stable name, and the load balancer behind it.
     Endpoint "endpoint" {
-        /// A DNS name that you own, or the address of a load balancer. It is in every certificate and kubeconfig, and stays for as long as the
-        /// cluster lives. Default with local hosts: `api.NAME.internal`.
+        /// A DNS name that you own, or the address of a load balancer. It is in every certificate and kubeconfig, for the lifetime of the cluster.
+        /// Default with local hosts: `api.NAME.internal`.
         host = "host": optional At<String>,
         /// TCP port. Default: 6443.
         #[schemars(range(min = 1))]
@@ -186,17 +186,17 @@ groups! {
 
     /// A host.
     Host "a host" {
-        /// Node name and etcd member name, unique in the cluster: up to 253 of a-z, 0-9, `-` and `.`. Capital letters are read as small ones. For an
+        /// Node name and etcd member name, unique in the cluster: up to 253 of a-z, 0-9, `-` and `.`. It is converted to lower case. For an
         /// existing node, use its node name.
         #[schemars(required)]
         name = "name": required At<String>,
-        /// The IPv4 address at which the other hosts connect to it, and this machine too, unless `~/.ssh/config` names a jump host. Optional for local
-        /// hosts: cp-4 gets the address that it would have with `count`, and a host with another name gets that of its place in the list.
+        /// The IPv4 address that the other hosts connect to. So does this machine, unless `~/.ssh/config` names a jump host. Optional for local
+        /// hosts: cp-4 gets the address that it would have with `count`, and a host with another name gets an address by its position in the list.
         address = "address": optional At<String>,
         /// Failure zone, such as an availability zone or a rack.
         zone = "zone": optional At<String>,
-        /// A block device for etcd's data alone, as `/dev/disk/by-id/…`, for existing control-plane nodes. Quorate formats and mounts an empty device and
-        /// refuses any other. With Terraform, the modules set it. Default: the disk of `/var/lib`.
+        /// A dedicated block device for etcd's data, such as `/dev/disk/by-id/…`, for existing control-plane nodes. Quorate formats and mounts an
+        /// empty device and refuses any other. With Terraform, the modules set it. Default: the disk of `/var/lib`.
         etcd_device = "etcdDevice": optional At<String>,
         /// SSH user. Default: `provider.user`.
         user = "user": optional At<String>,

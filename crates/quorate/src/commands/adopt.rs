@@ -28,7 +28,7 @@ use crate::{
 ///
 /// With --control-plane-node and the other hosts, or with a kubeconfig from which Quorate reads them, `adopt` writes a cluster file first. Without them
 /// it reads the existing file. Then it checks the cluster and reports: ready, ready after some fixes, or not convertible and why. A cluster
-/// with one control-plane node needs the hosts that join: next is `quorate convert`. One with three or five keeps them: next is
+/// with one control-plane node needs hosts to join it: continue with `quorate convert`. A cluster with three or five keeps its nodes: continue with
 /// `quorate apply`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("who").args(["master", "via"]))]
@@ -64,7 +64,7 @@ pub struct Arguments {
     /// The context of the kubeconfig. Default: its current one.
     #[arg(long, value_name = "NAME", requires = "via")]
     context: Option<String>,
-    /// A host that joins the only control-plane node as another one. Give this option two or four times.
+    /// A new control-plane node, for a cluster that has only one. Give this option two or four times.
     #[arg(long, value_name = "NAME=ADDRESS", requires = "who")]
     join: Vec<Host>,
     /// An existing worker. Name all of them.

@@ -46,8 +46,8 @@ pub struct BuildArguments {
     /// Kubernetes version.
     #[arg(long, value_name = "VERSION", default_value = "1.35.4")]
     kubernetes: KubernetesVersion,
-    /// The folder of sources: one folder of go.mod and go.sum for each component. Default: the folder `bundle` here, if it has sources, or else
-    /// those in this program.
+    /// The source directory, with a go.mod and go.sum in a subdirectory for each component. Default: `./bundle` if it has sources, otherwise the
+    /// built-in ones.
     #[arg(long, value_name = "DIR")]
     sources: Option<PathBuf>,
     /// The directory to write. Default: the standard location.
@@ -76,7 +76,7 @@ pub struct FetchArguments {
     /// Kubernetes version.
     #[arg(long, value_name = "VERSION", default_value = "1.35.4")]
     kubernetes: KubernetesVersion,
-    /// The hosts' processor: amd64 or arm64. Default: this machine's.
+    /// The hosts' CPU architecture: amd64 or arm64. Default: this machine's.
     #[arg(long, value_name = "ARCH", value_parser = processor)]
     arch: Option<Arch>,
     /// The directory to write. Default: the standard location.

@@ -17,8 +17,8 @@ use crate::{
 pub enum Command {
     /// Free unused space, and end a NOSPACE alarm.
     ///
-    /// One member at a time: followers first, the leader last after it has handed over. If etcd is out of space, this also compacts it, and disarms the
-    /// alarm once all members have room. Shows the plan and asks once.
+    /// One member at a time: followers first, then the leader, after a leadership transfer. If etcd is out of space, this also compacts it, and
+    /// disarms the alarm once all members have room. Shows the plan and asks once.
     #[command(
         before_help = "Examples:\n  quorate etcd defrag -f demo.yaml\n  quorate etcd defrag --compact"
     )]

@@ -59,9 +59,9 @@ pub struct Arguments {
 enum Command {
     /// Point an existing kubeconfig to the cluster's endpoint. Only the server changes: credentials, comments and other clusters stay.
     ///
-    /// Changes an entry if its server is a control-plane node of this cluster and its certificate authority is the cluster's. Without an
-    /// authority in the entry, the server decides. Quorate reads the cluster's authority from the endpoint, or from the control-plane nodes
-    /// over SSH. Exit code 3: an entry still has an old address of this cluster; the output names it.
+    /// Changes an entry if its server is a control-plane node of this cluster and its certificate authority is the cluster's. An entry without an
+    /// authority is matched by its server alone. Quorate reads the cluster's authority from the endpoint, or from the control-plane nodes over SSH.
+    /// Exit code 3: an entry still has an old address of this cluster; the output names it.
     Rewrite(rewrite::Arguments),
 }
 

@@ -35,7 +35,7 @@ pub enum Command {
     Undrain(BackendArguments),
     /// Reload the configuration. Connections are kept.
     Reload(SocketArgument),
-    /// Restart with the program now at its path. Connections are kept.
+    /// Restart with the currently installed binary. Connections are kept.
     Upgrade(SocketArgument),
 }
 
@@ -50,7 +50,7 @@ pub struct RunArguments {
 /// What the unit runs.
 #[derive(Debug, Args)]
 pub struct UnitArguments {
-    /// The program; this one when it is not given.
+    /// The binary that the unit runs. Default: this one.
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     /// The configuration file.

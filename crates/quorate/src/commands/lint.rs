@@ -56,7 +56,7 @@ pub struct TerraformArguments {
     /// The plan as `terraform show -json` writes it; `-` reads it from stdin.
     #[arg(value_name = "PLAN.json")]
     plan: PathBuf,
-    /// The cluster file of the cluster that runs there.
+    /// The file of the running cluster that the plan affects.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub struct TerraformArguments {
 pub struct NlbArguments {
     /// The load balancer's ARN.
     arn: String,
-    /// Profile of AWS's own configuration.
+    /// The AWS profile.
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
     #[command(flatten)]

@@ -106,7 +106,7 @@ pub struct MendArguments {
 /// Which host, or which cluster.
 #[derive(Debug, Args)]
 pub struct DestroyArguments {
-    /// The host. Default: all of the cluster.
+    /// The host. Default: all hosts of the cluster.
     host: Option<HostName>,
     /// The cluster, by name instead of by file.
     #[arg(long, value_name = "NAME")]

@@ -19,7 +19,8 @@ use crate::{
 /// Run a command on nodes one after the other, without an interruption of the API.
 ///
 /// Each node is drained as for `quorate reboot`. The command runs as root, without a shell, and writes to the host's journal. If it fails, that node stays
-/// drained and no other one begins. The plan and the journal contain the command, so keep secrets out of it. Shows the plan and asks once.
+/// drained and the remaining nodes are skipped. The plan and the journal contain the command, so keep secrets out of it. Shows the plan and asks
+/// once.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:

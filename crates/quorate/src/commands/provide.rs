@@ -20,7 +20,7 @@ use crate::{
 /// Register or deregister the cloud load balancer targets of the next step.
 ///
 /// Checks the cluster and the lock first, as `apply` does, and waits until the load balancer reports the change as complete, which takes
-/// minutes. If hosts have steps to run before, this changes nothing.
+/// minutes. If steps on hosts must run first, this changes nothing.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:

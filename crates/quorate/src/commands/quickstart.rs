@@ -24,7 +24,7 @@ const KUBERNETES: &str = "1.35.4";
 /// Try Quorate: create a cluster on this machine, and cut the power of a control-plane node.
 ///
 /// Builds Kubernetes' components, writes a cluster file, creates three control-plane nodes, a worker and a load balancer as local hosts, and runs a drill. Each
-/// command is printed before it runs. Steps that are done already are skipped, so that another run continues. Needs root, Go, and about 25 minutes the
+/// command is printed before it runs. Completed steps are skipped, so you can run it again to continue. Needs root, Go, and about 25 minutes the
 /// first time.
 #[derive(Debug, Args)]
 #[command(before_help = "\

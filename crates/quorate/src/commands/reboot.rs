@@ -18,9 +18,9 @@ use crate::{
 
 /// Reboot nodes one after the other, without an interruption of the API.
 ///
-/// For each node: its pods move to other nodes, within their PodDisruptionBudgets; load balancers send its clients to other control-plane nodes; another
-/// etcd member leads. Then the host reboots, and gets clients and pods again once it is healthy. If a node does not come back, nothing else is rebooted.
-/// Shows the plan and asks once.
+/// For each node: its pods move to other nodes, within their PodDisruptionBudgets; load balancers send its clients to other control-plane nodes;
+/// etcd's leadership moves to another member. Then the host reboots, and gets clients and pods again once it is healthy. If a node does not come
+/// back, nothing else is rebooted. Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:

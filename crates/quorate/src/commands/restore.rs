@@ -42,7 +42,7 @@ pub struct Arguments {
     identity: IdentityArgument,
     #[command(flatten)]
     directory: DirectoryArgument,
-    /// Start over, although this backup was the last one restored, or another restore is unfinished.
+    /// Start over, even if this backup was the last one restored, or another restore is unfinished.
     #[arg(long)]
     again: bool,
     #[command(flatten)]

@@ -35,7 +35,7 @@ const KINDS: [&str; 5] = [
 
 /// Show the host keys of your hosts, and pin them after you compared them.
 ///
-/// Compare each fingerprint with the host's own, over another channel than SSH: on its console, `ssh-keygen -lf
+/// Compare each fingerprint with the host's own, over a channel other than SSH: on its console, `ssh-keygen -lf
 /// /etc/ssh/ssh_host_ed25519_key.pub`. A key that differs from a pinned one is refused.
 ///
 /// Hosts are reached as `ssh` reaches them: jump hosts and known hosts of your own SSH configuration apply.

@@ -34,7 +34,7 @@ pub struct Arguments {
     /// The new version. The cluster file must name it too.
     #[arg(long, value_name = "VERSION", value_parser = version)]
     to: Option<Version>,
-    /// The bundle of a minor version on the way. Repeat it for each one.
+    /// The bundle of an intermediate minor version. Repeat it for each one.
     #[arg(long, value_name = "DIR")]
     via: Vec<PathBuf>,
     /// Stop after the static pods of this control-plane node, or after the kubelet of this worker.

@@ -13,8 +13,8 @@ pub fn reference() -> String {
          `quorate schema` prints a JSON Schema of it; `quorate init` writes a file to start from.\n\n\
          ```yaml\napiVersion: quorate/v1\nname: demo\nkubernetes: 1.35.4\nendpoint: { host: api.demo.internal, port: 6443, balancer: { kind: quorate, on: hosts, count: 1 } }\n\
          controlPlane: { count: 3 }\nworkers: { count: 1 }\nnetwork: { cni: flannel, pods: 10.244.0.0/16, services: 10.96.0.0/12 }\nprovider: { kind: local }\n```\n\n\
-         With `count`, hosts are named cp-1, cp-2, … (control-plane nodes), w-1, … (workers) and lb-1, … (load balancers), and their addresses are those of the \
-         subnet that end in 11, 12, …, in 101, … and in 201, …; the one that ends in 1 is the bridge.\n",
+         With `count`, hosts are named cp-1, cp-2, … (control-plane nodes), w-1, … (workers) and lb-1, … (load balancers). Their addresses in the \
+         subnet start at .11, .101 and .201 respectively. The bridge has .1.\n",
     );
     let root = &schema;
     table(&mut out, root, root, "Top level");

@@ -10,8 +10,9 @@ use super::runbook_title;
 /// The text of the page.
 pub fn reference() -> String {
     let mut out = String::from(
-        "# Error codes\n\nCodes beginning with `Q` are mistakes in a cluster file; from Q0501 on they are warnings. Names are refusals: what a guard \
-         will not do; and, at the end, what `quorate lint` finds. `quorate explain CODE` prints the same.\n\n## Refusals\n\n| refusal | means | can be accepted for one node |\n|---|---|---|\n",
+        "# Error codes\n\nCodes beginning with `Q` are mistakes in a cluster file; from Q0501 on they are warnings. Named codes are refusals (failed \
+         safety checks) or findings of `quorate lint`. `quorate explain CODE` explains each code in the terminal.\n\n## Refusals\n\n| refusal | \
+         meaning | can be accepted for one node |\n|---|---|---|\n",
     );
     for code in RefusalCode::ALL {
         let accepted = if code.acceptable() {

@@ -7,8 +7,8 @@ use quorate_plan::ports::{Feature, LOOPBACK, OPENINGS, Party, Protocol};
 /// The text of the page.
 pub fn reference() -> String {
     let mut out = String::from(
-        "# Ports\n\nWho may open a connection to whom. Everything else may be closed, and on AWS it is: the security groups of the \
-         [Terraform modules](../guide/aws.md) are made from this table. Quorate opens and closes no port on hosts that you have.\n\n\
+        "# Ports\n\nThe table lists the connections that a cluster needs. You can block all others. On AWS they are blocked: the security groups of \
+         the [Terraform modules](../guide/aws.md) are generated from this table. Quorate does not open or close ports on existing hosts.\n\n\
          | to | port | from | only with | why |\n|---|---|---|---|---|\n",
     );
     for row in OPENINGS {
@@ -28,12 +28,12 @@ pub fn reference() -> String {
         .expect("a String takes everything");
     }
     out.push_str(
-        "\nThe rows from all nodes to all nodes include narrower ones. Those name the ports that the cluster itself cannot do \
-         without, for a firewall that is to open as little as possible.\n\n\
-         A packet filter on the hosts themselves also has to let in the pod network wherever this table says all nodes: pods reach the \
-         node that they run on from their own address. It must forward packets from and to the pod network as well.\n\n\
+        "\nThe rows from all nodes to all nodes overlap with narrower rows. For a minimal firewall, use the narrower rows: they list the ports that \
+         the cluster itself requires.\n\n\
+         A host firewall must also allow the pod network wherever this table lists all nodes, because pods connect to their own node from their pod \
+         address. It must forward packets from and to the pod network as well.\n\n\
          Local hosts have the same rules between each other, so tests with them include these rules.\n\n\
-         ## Closed to clients outside the cluster\n\nWhat listens here does so on the loopback address.\n\n| on | port | what |\n|---|---|---|\n",
+         ## Closed to clients outside the cluster\n\nThese services listen on the loopback address.\n\n| on | port | what |\n|---|---|---|\n",
     );
     for row in LOOPBACK {
         writeln!(
@@ -55,9 +55,9 @@ fn words(party: Party) -> &'static str {
         Party::Master => "control-plane nodes",
         Party::Worker => "workers",
         Party::Node => "all nodes",
-        Party::ApiClients => "users of the API, as you name them",
-        Party::Operators => "operators, as you name them",
-        Party::NodePortClients => "users of services, as you name them",
+        Party::ApiClients => "allowed API clients",
+        Party::Operators => "allowed operators",
+        Party::NodePortClients => "allowed NodePort clients",
         Party::Anywhere => "anywhere",
     }
 }

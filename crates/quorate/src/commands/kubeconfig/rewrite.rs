@@ -34,7 +34,8 @@ pub struct Arguments {
     /// An old server of this cluster. May be repeated. Default: names and addresses of the control-plane nodes.
     #[arg(long, value_name = "SERVER")]
     from: Vec<String>,
-    /// The cluster's certificate authority, as /etc/kubernetes/pki/ca.crt on a control-plane node: then neither endpoint nor nodes are asked.
+    /// The cluster's certificate authority, as /etc/kubernetes/pki/ca.crt on a control-plane node. With it, Quorate contacts neither the endpoint nor
+    /// the nodes.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 }
