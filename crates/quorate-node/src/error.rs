@@ -76,6 +76,14 @@ pub enum ActionError {
     /// A guard does not allow the action.
     #[error("refused: {0}")]
     Refused(Box<Refusal>),
+    /// A new version did not become healthy.
+    #[error("{cause}\n{outcome}")]
+    NotUpgraded {
+        /// What failed.
+        cause: String,
+        /// The result of the rollback.
+        outcome: String,
+    },
 }
 
 impl ActionError {

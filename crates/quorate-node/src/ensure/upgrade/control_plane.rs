@@ -79,11 +79,10 @@ impl Act for state::ControlPlaneUpgraded {
                 work.node
             ),
         };
-        Err(ActionError::unexpected(
-            format!("a healthy control plane of {}", self.version),
-            shown::chain(&error),
+        Err(ActionError::NotUpgraded {
+            cause: shown::chain(&error),
             outcome,
-        ))
+        })
     }
 }
 

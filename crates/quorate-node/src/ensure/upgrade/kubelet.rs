@@ -68,11 +68,10 @@ impl Act for state::KubeletUpgraded {
             }
             Err(again) => format!("the rollback failed too: {}", shown::chain(&again)),
         };
-        Err(ActionError::unexpected(
-            format!("a Ready node with kubelet {}", self.version),
-            shown::chain(&error),
+        Err(ActionError::NotUpgraded {
+            cause: shown::chain(&error),
             outcome,
-        ))
+        })
     }
 }
 
