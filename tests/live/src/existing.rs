@@ -42,6 +42,8 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     balancer_of_its_owner(stage, hosts, LB, &ca)?;
     forward_to(hosts, &[MASTER, "cp-2", "cp-3"])?;
     resolves(hosts, &NODES)?;
+    // Its pods have copies of /etc/hosts in which the endpoint is the first node, not the load balancer.
+    foreign.on_master("kubectl -n kube-system rollout restart ds/kube-proxy; kubectl -n kube-system rollout status ds/kube-proxy --timeout=120s")?;
 
     // The owner's kubeconfig names the endpoint, which this machine does not resolve.
     let kubeconfig = stage.directory.join("admin.conf");

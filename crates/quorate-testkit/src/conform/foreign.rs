@@ -211,10 +211,11 @@ pub(super) fn learn(world: &mut World, approved: &Plan) {
         return;
     };
     let images = inherited_images(approved);
-    for node in world.ready() {
-        if world.machine(&node).disk.components.is_some() {
-            continue;
-        }
+    let machines = world
+        .machines
+        .iter()
+        .filter(|(_, machine)| machine.disk.components.is_none() && machine.disk.etcd.is_some());
+    for node in machines.map(|(node, _)| node.clone()).collect::<Vec<_>>() {
         if let Some(config) = world.kube_mut(&node).and_then(|kube| kube.kubeadm.as_mut()) {
             config.adopted = Some(Box::new(adopted.clone()));
         }
