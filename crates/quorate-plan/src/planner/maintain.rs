@@ -29,17 +29,17 @@ impl Goal {
         parallel: NonZeroUsize,
         seen: &Observation,
     ) -> Result<Self, Missing> {
-        let is_same = |goal: &&Self| matches!(goal, Self::Reboot { boots, parallel: same } if *same == parallel && boots.keys().eq(nodes));
-        match interrupted(seen).find(is_same) {
-            Some(goal) => Ok(goal.clone()),
-            None => Ok(Self::Reboot {
-                boots: boot_ids(nodes, seen)?,
-                parallel,
-            }),
-        }
+        let begun = interrupted(seen).find_map(|goal| match goal {
+            Self::Reboot { boots, .. } if boots.keys().eq(nodes) => Some(boots.clone()),
+            _ => None,
+        });
+        Ok(Self::Reboot {
+            boots: begun.map_or_else(|| boot_ids(nodes, seen), Ok)?,
+            parallel,
+        })
     }
 
-    /// A command for these nodes. An interrupted one continues on the nodes where it has not succeeded.
+    /// A command for these nodes. An interrupted one continues on the nodes where it has not succeeded, also with other options.
     ///
     /// # Errors
     /// [`Missing`] if a host was not observed.
@@ -50,28 +50,26 @@ impl Goal {
         reboot: bool,
         seen: &Observation,
     ) -> Result<Self, Missing> {
-        let is_same = |goal: &&Self| match goal {
+        let begun = interrupted(seen).find_map(|goal| match goal {
             Self::Maintain {
                 boots,
                 command: begun,
-                reboot: reboots,
-                parallel: same,
-            } => {
-                boots.keys().eq(nodes)
-                    && begun.words == command.words
-                    && (begun.timeout_s, *reboots, *same) == (command.timeout_s, reboot, parallel)
+                ..
+            } if boots.keys().eq(nodes) && begun.words == command.words => {
+                Some((boots.clone(), begun.id.clone()))
             }
-            _ => false,
+            _ => None,
+        });
+        let (boots, id) = match begun {
+            Some(begun) => begun,
+            None => (boot_ids(nodes, seen)?, command.id),
         };
-        match interrupted(seen).find(is_same) {
-            Some(goal) => Ok(goal.clone()),
-            None => Ok(Self::Maintain {
-                boots: boot_ids(nodes, seen)?,
-                parallel,
-                command,
-                reboot,
-            }),
-        }
+        Ok(Self::Maintain {
+            boots,
+            parallel,
+            command: HostCommand { id, ..command },
+            reboot,
+        })
     }
 }
 
