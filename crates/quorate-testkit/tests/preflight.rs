@@ -503,7 +503,7 @@ fn what_no_verb_changes_yet() {
     newer.bundle.kubernetes = "1.36.3".into();
     assert_eq!(
         said(&world, &newer),
-        "refused (unchangeable): kubernetesVersion of the running cluster is 1.35.4, the cluster file wants 1.36.3\n"
+        "refused (unchangeable): kubernetesVersion of the running cluster is 1.35.4, the cluster file wants 1.36.3: only `quorate upgrade` changes it\n"
     );
     let mut elsewhere = intent;
     elsewhere.spec.endpoint.port = 7443;
