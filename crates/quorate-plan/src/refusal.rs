@@ -21,6 +21,7 @@ use crate::{
     rehearsal::ManifestDifference,
     seen::Missing,
     step::Departure,
+    version::Version,
 };
 use text::{REPAIR, clients, joined, lines, list, whose_alarm};
 

@@ -228,8 +228,9 @@ macro_rules! refusal_table {
         /// Its value in the cluster file.
         wanted: String,
     } =>
-        "{what} of the running cluster is {}, the cluster file wants {wanted}",
-        if is.is_empty() { "not set" } else { is.as_str() };
+        "{what} of the running cluster is {}, the cluster file wants {wanted}{}",
+        if is.is_empty() { "not set" } else { is.as_str() },
+        if what == "kubernetesVersion" && Version::parse(wanted) > Version::parse(is) { ": only `quorate upgrade` changes it" } else { "" };
 
     /// None of the control-plane nodes in the cluster file is a member of the cluster, which has other members.
     Unnamed = "unnamed" {

@@ -351,7 +351,7 @@ fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
     Ok((name, node))
 }
 
-pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 

@@ -53,7 +53,7 @@ use crate::{
     shared_address, shown,
 };
 
-pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};
+pub(crate) use api::{UPLOADED_CERTS, endpoints, list, nodes, own_tokens};
 pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, dns_pods};

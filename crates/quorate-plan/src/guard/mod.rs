@@ -12,6 +12,7 @@ mod versions;
 
 pub(crate) use found::restartable;
 pub(crate) use member::{can_be_reset, like_the_masters};
+pub(crate) use remaining::near_quota;
 pub use remaining::{
     DISK_FREE_MIN, FSYNC_P99_MS_MAX, FSYNCS_MIN, QUOTA_PERCENT_MAX, RAFT_LAG_MAX,
     needed_for_snapshot, snapshot_reserve,

@@ -116,15 +116,7 @@ fn findings(
             allowed: RAFT_LAG_MAX,
         });
     }
-    let (bytes, quota) = (view.db_bytes, view.db_quota_bytes);
-    if quota > 0 && bytes >= quota / 100 * QUOTA_PERCENT_MAX && !third {
-        found.push(Refusal::NearQuota {
-            node: node(),
-            bytes,
-            quota,
-            percent_max: QUOTA_PERCENT_MAX,
-        });
-    }
+    found.extend(near_quota(&node(), view).filter(|_| !third));
     if let Some(free) = facts.and_then(free_for_etcd)
         && free < DISK_FREE_MIN
     {
@@ -154,6 +146,17 @@ fn findings(
         });
     }
     found
+}
+
+/// The refusal for a database that has reached [`QUOTA_PERCENT_MAX`].
+pub(crate) fn near_quota(node: &NodeName, view: &EtcdView) -> Option<Refusal> {
+    let (bytes, quota) = (view.db_bytes, view.db_quota_bytes);
+    (quota > 0 && bytes >= quota / 100 * QUOTA_PERCENT_MAX).then(|| Refusal::NearQuota {
+        node: node.clone(),
+        bytes,
+        quota,
+        percent_max: QUOTA_PERCENT_MAX,
+    })
 }
 
 /// Free space on the file system that has etcd's data, in bytes. This is often a separate disk. Older reports do not contain the value; for those,

@@ -10,8 +10,8 @@ use super::{
     rolling::{Roll, Visit, asked, votes},
 };
 use crate::{
-    Goal, Intent, Missing, NodeName, Observation, Planning, Reason, Refusal,
-    guard::QUOTA_PERCENT_MAX, state,
+    Goal, Intent, Missing, NodeName, Observation, Planning, Reason, Refusal, guard::near_quota,
+    state,
 };
 
 impl Goal {
@@ -76,17 +76,9 @@ fn add(
         let view = seen
             .etcd_at(node)?
             .ok_or_else(|| Missing::not_looked(format!("etcd on {node}")))?;
-        let (bytes, quota) = (view.db_bytes, view.db_quota_bytes);
-        if quota > 0 && bytes >= quota / 100 * QUOTA_PERCENT_MAX {
-            still_full = Some(Refusal::NearQuota {
-                node: (*node).clone(),
-                bytes,
-                quota,
-                percent_max: QUOTA_PERCENT_MAX,
-            })
+        still_full = near_quota(node, view)
             .filter(|refusal| !refusal.accepted(&intent.accepted))
             .or(still_full);
-        }
         // API servers cannot compact a full database, because they record each compaction in it.
         let state = state::Defragmented {
             node: convergence.peer(node),

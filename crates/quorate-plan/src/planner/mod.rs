@@ -1,6 +1,5 @@
-//! Plans the steps from the observed state to the wanted one. Each goal has its own file ([`converge`], [`replace`], [`remove`], [`repair`],
-//! [`convert`], [`unconvert`], [`old_address`], [`certificates`], [`maintain`], [`upgrade`], [`backups`], [`restore`]), and they share stages: [`converge`] has the joins, [`leaving`] the removals, and [`exchange`] the
-//! order of both. Start at [`plan`].
+//! Plans the steps from the observed state to the wanted one. Start at [`plan`], which names the file of each goal. The goals share stages:
+//! [`converge`] has the joins, [`leaving`] the removals, [`exchange`] the order of both, and [`rolling`] takes a node out of service and back.
 
 mod alarms;
 mod arriving;

@@ -121,7 +121,7 @@ fn draft_in_place(
     };
     let only: BTreeSet<NodeName> = [node.clone()].into();
     let mut convergence = Convergence::of_running(intent, seen, only, Reason::Replaced)?;
-    super::upgrade::has_a_model(seen, &intent.spec, node)?;
+    super::upgrade::others_run_the_version(seen, &intent.spec, node)?;
     if is_held(intent, seen, node, draft) {
         return Ok(());
     }

@@ -211,7 +211,11 @@ pub(super) fn clean_up(seen: &Observation, spec: &Spec, draft: &mut Draft) {
 }
 
 /// A reinstalled node is only compared with the others after its member is gone. While versions are mixed, one of them must have that of the file.
-pub(super) fn has_a_model(seen: &Observation, spec: &Spec, node: &NodeName) -> Result<(), Refusal> {
+pub(super) fn others_run_the_version(
+    seen: &Observation,
+    spec: &Spec,
+    node: &NodeName,
+) -> Result<(), Refusal> {
     let others = spec.control_plane.keys().filter(|other| *other != node);
     let running: BTreeSet<Version> = others
         .filter_map(|other| {

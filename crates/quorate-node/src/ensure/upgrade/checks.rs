@@ -17,7 +17,7 @@ use crate::{
     containers, durable,
     ensure::{TOOL_WITHIN, Work, own_node},
     error::ActionError,
-    facts::LISTS_WITHIN,
+    facts::{LISTS_WITHIN, list},
     removal, shown,
 };
 
@@ -67,6 +67,7 @@ pub(super) async fn control_plane(
             found.blockers.extend(running.blocks_etcd(new));
         }
         containers::copy_programs(work.paths, work.tools, image, &[name], &programs).await?;
+        // The first word is the program.
         let words = list(&container["command"])
             .chain(list(&container["args"]))
             .skip(1)
@@ -282,10 +283,6 @@ pub(super) async fn webhooks(client: &Client, found: &mut Findings) -> Result<()
         }
     }
     Ok(())
-}
-
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }
 
 #[cfg(test)]

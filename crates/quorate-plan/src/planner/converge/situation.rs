@@ -14,7 +14,6 @@ use crate::{
     quorum::Quorum,
     seen::{Missing, Seen},
     spec::{BringUp, Role},
-    version::Version,
 };
 
 /// The properties of the machines. The provider reports them before the machines exist. Without a provider, the first control-plane node that was
@@ -379,8 +378,7 @@ pub(in crate::planner) fn one_authority<'a>(
     Ok(())
 }
 
-/// Checks that the running cluster has the settings in the file. A plan with other ones would change
-/// only half of the cluster.
+/// Checks that the running cluster has the settings in the file. A plan with other ones would change only half of the cluster.
 ///
 /// # Errors
 /// [`Refusal::Unchangeable`].
@@ -391,16 +389,10 @@ pub(in crate::planner) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(
         && config.kubernetes != spec.kubernetes
         && seen.upgrading_to(spec) != Some(&spec.kubernetes)
     {
-        let is_newer = Version::parse(&spec.kubernetes) > Version::parse(&config.kubernetes);
-        let advice = if is_newer {
-            ": only `quorate upgrade` changes it"
-        } else {
-            ""
-        };
         return Err(Refusal::Unchangeable {
             what: "kubernetesVersion".into(),
             is: config.kubernetes.clone(),
-            wanted: format!("{}{advice}", spec.kubernetes),
+            wanted: spec.kubernetes.clone(),
         });
     }
     unchanged_but_version(spec, seen)
