@@ -94,7 +94,7 @@ pub(crate) async fn save(
         bytes += part.len() as u64;
         if before / LOOKS_EVERY_BYTES != bytes / LOOKS_EVERY_BYTES {
             let disk = facts::disk(&path)?;
-            has_room(disk, snapshot_reserve(disk.bytes), &path)?;
+            has_room(disk, snapshot_reserve(bytes, disk.bytes), &path)?;
         }
     }
     file.sync_all()
@@ -153,6 +153,12 @@ mod tests {
         );
         assert!(judge(1, 10, 100).is_err(), "a tenth of the disk");
         judge(1, 21, 4000).unwrap();
+    }
+
+    #[test]
+    fn a_small_snapshot_fits_on_a_large_disk_that_is_mostly_full() {
+        assert_eq!(needed_for_snapshot(3 << 20, 250 << 30) >> 20, 2048 + 3);
+        assert_eq!(needed_for_snapshot(50 << 20, 250 << 30) >> 20, 5000 + 50);
     }
 
     #[tokio::test]
