@@ -161,6 +161,8 @@ async fn an_alarm_is_told_by_everybody_and_outlives_its_member() {
         let member = format!("memberID:{}", alarm.member.0);
         assert_eq!(words, [&member, "alarm:NOSPACE"], "of m{n}");
     }
+    // A request that is forwarded to a removed leader is never answered.
+    lab.lead(1, &[1, 2, 3]).await;
     let m1 = lab.client(1);
     let left = eventually(Duration::from_secs(20), "it is removed", || async {
         m1.member_remove(alarm.member, SOON).await.ok()
