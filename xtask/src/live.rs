@@ -195,10 +195,9 @@ pub fn run(
     let log = crate::progress::log_path(&title)?;
     let text = std::fs::read_to_string(&log)
         .with_context(|| format!("failed to read {}", log.display()))?;
-    let mut failures: Vec<String> = text
-        .lines()
-        .filter(|line| line.contains("FAILED"))
-        .map(|line| format!("{title}: {}", line.trim()))
+    let mut failures: Vec<String> = failed_checks(&text)
+        .iter()
+        .map(|check| format!("{title}: {check}"))
         .collect();
     if let Err(error) = &outcome {
         failures.push(format!("{title}: {error:#}"));
@@ -218,9 +217,28 @@ pub fn run(
     Ok(Outcome { counts, failures })
 }
 
+/// Each failed check with the lines that explain it. The log itself is lost with the machine of a CI run.
+fn failed_checks(log: &str) -> Vec<String> {
+    const DETAILS_MAX: usize = 12;
+    let is_check = |line: &str| line.contains("FAILED") || line.contains(" s  ok  ");
+    let lines: Vec<&str> = log.lines().filter(|line| !line.is_empty()).collect();
+    lines
+        .chunk_by(|_, next| !is_check(next))
+        .filter(|check| check[0].contains("FAILED"))
+        .map(|check| check[..check.len().min(1 + DETAILS_MAX)].join("\n"))
+        .map(|check| check.trim().to_owned())
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_check_comes_with_its_details() {
+        let log = " 1.0 s  ok      a\nnoise\n 2.0 s  FAILED  b\n\nrefused: why\n 3.0 s  ok      c\n";
+        assert_eq!(failed_checks(log), ["2.0 s  FAILED  b\nrefused: why"]);
+    }
 
     fn case(name: &str, minutes: u64) -> Case {
         Case {

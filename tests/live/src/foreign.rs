@@ -285,6 +285,7 @@ impl Foreign {
             ..
         } = shape;
         // The machine that runs the tests may have swap. It may also use control groups of version 1, so `failCgroupV1` is off below.
+        // Its disk may be nearly full, and no registry could replace images that a kubelet deletes.
         let swap = if kubelet.contains("failSwapOn") {
             ""
         } else {
@@ -312,6 +313,7 @@ apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 cgroupDriver: cgroupfs
 failCgroupV1: false
+imageGCHighThresholdPercent: 100
 {swap}{kubelet}---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
