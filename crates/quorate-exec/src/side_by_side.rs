@@ -1,5 +1,5 @@
-//! Limits the number of hosts that are processed in parallel. Each host has its own `ssh` process. A bastion accepts ten unauthenticated connections
-//! before it drops some, and all connections share the operator's uplink.
+//! Limits the number of hosts that are processed in parallel. Each host has its own `ssh` process. All connections share the operator's uplink.
+//! `ssh/login.rs` has a lower limit for logins.
 
 use futures_util::{StreamExt as _, future::join_all, stream};
 

@@ -15,6 +15,7 @@ pub mod failure;
 mod fetch;
 mod host_keys;
 mod images;
+mod login;
 mod send;
 
 use std::{

@@ -20,6 +20,7 @@ use super::{
     Way,
     command::{ABSENT, Control, SshAccess, serve_script},
     failure::SshFailure,
+    login,
 };
 
 /// Time limit from the start of `ssh` to the greeting. Connecting alone may take ten seconds.
@@ -64,6 +65,7 @@ impl Process {
             .map_err(|error| here(error.to_string()))?;
         let mut child = Command::new(&control.program)
             .args(args)
+            .envs(login::without_prompts())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -188,14 +190,16 @@ impl Channel {
         access: &SshAccess,
         hash: &str,
     ) -> Result<Opened, SshFailure> {
+        let turn = login::turn().await;
         let mut process = Process::start(control, access, &serve_script(hash))?;
         let greeting = timeout(GREETING_MAX, greeting(&mut process, hash)).await;
+        drop(turn);
         match greeting {
             Ok(Ok(None)) => Ok(Opened::Greeted(Self {
                 process: Box::new(process),
             })),
             Ok(Ok(Some(machine))) => Ok(Opened::Absent { machine }),
-            Ok(Err(failure)) => Err(failure),
+            Ok(Err(failure)) => Err(failure.explained(control, access).await),
             Err(_) => Err(SshFailure::TimedOut {
                 detail: format!("no greeting within {} s", GREETING_MAX.as_secs()),
             }),

@@ -170,7 +170,7 @@ const SUDO_REFUSES: [&str; 7] = [
 
 /// Whether a line of `ssh` reports that the connection was closed before the host sent anything. Newer versions only print the second form, in which
 /// `UNKNOWN` stands for a jump host or proxy command, and only at the log level `INFO`.
-fn is_closed_early(line: &str) -> bool {
+pub(super) fn is_closed_early(line: &str) -> bool {
     line.starts_with("kex_exchange_identification")
         || line.starts_with("Connection closed by UNKNOWN")
 }

@@ -6,7 +6,8 @@ use tokio::{process::Command, time::timeout};
 
 use super::{
     command::{Control, SshAccess, quoted},
-    failure::SshFailure,
+    failure::{SshFailure, is_closed_early},
+    login,
 };
 use crate::side_by_side::side_by_side;
 
@@ -44,7 +45,7 @@ pub async fn host_keys(
 }
 
 async fn of_host(control: &Control, access: &SshAccess) -> Result<HostKeys, SshFailure> {
-    match connect(control, access, &[]).await {
+    match connect(control, access, &[], &[]).await {
         SshFailure::LoginRefused { .. } => return Ok(HostKeys::Known),
         SshFailure::HostKeyUnknown { .. } | SshFailure::HostKeyChanged { .. } => {}
         failure => return Err(failure),
@@ -66,7 +67,7 @@ async fn of_host(control: &Control, access: &SshAccess) -> Result<HostKeys, SshF
             "HashKnownHosts=no".into(),
             "CheckHostIP=no".into(),
         ];
-        last = Some(connect(control, access, &options).await);
+        last = Some(connect(control, access, &options, &[]).await);
         keys.extend(lines(&file));
     }
     match last {
@@ -75,19 +76,45 @@ async fn of_host(control: &Control, access: &SshAccess) -> Result<HostKeys, SshF
     }
 }
 
+impl SshFailure {
+    /// Finds the reason if a jump host has closed a shared connection. With `ControlPersist`, `ssh` discards the messages about the jump host, so
+    /// this connects once more without sharing. Other failures are returned unchanged.
+    pub async fn explained(self, control: &Control, access: &SshAccess) -> Self {
+        let closed = matches!(&self, Self::Lost { detail } if is_closed_early(detail));
+        if !closed || !access.own_configuration {
+            return self;
+        }
+        let environment = login::without_prompts();
+        match connect(control, access, &[], &environment).await {
+            // The host was reached this time, and no login was attempted.
+            Self::LoginRefused { .. } => self,
+            reason => reason,
+        }
+    }
+}
+
 /// Connects without logging in, and returns how that ended. If an option is given twice, `ssh` uses the first value.
-async fn connect(control: &Control, access: &SshAccess, options: &[String]) -> SshFailure {
+async fn connect(
+    control: &Control,
+    access: &SshAccess,
+    options: &[String],
+    environment: &[(&str, &str)],
+) -> SshFailure {
     let here = |detail: String| SshFailure::Here { detail };
     let args = match control.options(access) {
         Ok(args) => args,
         Err(error) => return here(error.to_string()),
     };
+    let _turn = login::turn().await;
     let no_login = ["PreferredAuthentications=none", "ControlPath=none"];
-    let first = no_login
+    let first: Vec<&str> = no_login
         .into_iter()
-        .chain(options.iter().map(String::as_str));
+        .chain(options.iter().map(String::as_str))
+        .flat_map(|option| ["-o", option])
+        .collect();
     let output = Command::new(&control.program)
-        .args(first.flat_map(|option| ["-o", option]))
+        .envs(environment.iter().copied())
+        .args(first)
         .args(args)
         .args(["-T", "--", &access.destination(), "true"])
         .stdin(Stdio::null())

@@ -113,3 +113,39 @@ pub async fn keys_behind_a_jump_host() {
         "{refused:?}"
     );
 }
+
+pub async fn refusing_jump_host() {
+    for (emptied, reason) in [
+        ("bastion/authorized_keys", "Permission denied"),
+        ("bastion/known_hosts", "Host key verification failed"),
+    ] {
+        let rig = Rig::new();
+        std::fs::write(rig.dir.path().join(emptied), "").expect("written");
+        let behind = crate::Rig::with(|access, settings| {
+            access.clone_from(&rig.access);
+            settings.control.clone_from(&rig.control);
+        });
+        let ends = behind.hosts.connect().await;
+        let end = &ends[&crate::node()];
+        assert!(
+            matches!(end, Err(SshFailure::JumpHost { detail }) if detail.contains(reason)),
+            "{end:?}"
+        );
+    }
+}
+
+pub async fn many_logins() {
+    let mut rig = Rig::new();
+    // This limit drops every connection that the default may drop.
+    let config = rig.dir.path().join("bastion/sshd_config");
+    let rest = std::fs::read_to_string(&config).expect("read");
+    let rest = rest.replace("MaxStartups 100", "MaxStartups 10");
+    std::fs::write(config, rest).expect("written");
+    rig.bastion.restart();
+    let known = rig.dir.path().join("target/known_hosts");
+    std::fs::copy(known, &rig.access.known_hosts[0]).expect("copied");
+    let hosts = vec![rig.access.clone(); quorate_exec::HOSTS_AT_ONCE + 1];
+    for found in host_keys(&rig.control, &hosts).await {
+        assert_eq!(found, Ok(HostKeys::Known));
+    }
+}

@@ -31,6 +31,8 @@ const CASES: &[(&str, fn())] = &[
     ("keys_behind_a_jump_host_are_shown", || {
         run(jump::keys_behind_a_jump_host)
     }),
+    ("a_jump_host_refuses", || run(jump::refusing_jump_host)),
+    ("a_jump_host_drops_no_login", || run(jump::many_logins)),
     ("nobody_listens", || run(nobody_listens)),
     ("a_host_that_hangs_is_given_up", || run(hangs)),
     ("the_binary_is_brought_once", || run(brought_once)),

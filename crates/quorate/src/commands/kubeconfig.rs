@@ -135,7 +135,7 @@ async fn read(control: &Control, access: &SshAccess) -> Result<Zeroizing<String>
         let said = String::from_utf8_lossy(&output.stderr);
         let code = output.status.code();
         let failure = SshFailure::of(code, &said, &access.user, &access.known_hosts);
-        return Err(match failure {
+        return Err(match failure.explained(control, access).await {
             SshFailure::Lost { detail } => detail,
             failure => failure.to_string(),
         });

@@ -162,7 +162,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
     failure.causes = trouble;
     if unreached {
         failure = failure.hint(
-            "Quorate connects as your `ssh` does: a jump host belongs in ~/.ssh/config, under the host's address or name",
+            "Quorate connects as your `ssh` does: a jump host belongs in ~/.ssh/config, under the host's address or name; log in to it once with `ssh`, so that its own key is known",
         );
     }
     Err(failure)
