@@ -28,6 +28,8 @@ pub enum HostKeys {
     Known,
     /// None of these files has its key. Contains the host's keys as lines for such a file.
     Unknown(Vec<String>),
+    /// Like `Unknown`, but one of the files has another key for the host.
+    Changed(Vec<String>),
 }
 
 /// Gets the keys of hosts, without logging in.
@@ -45,11 +47,12 @@ pub async fn host_keys(
 }
 
 async fn of_host(control: &Control, access: &SshAccess) -> Result<HostKeys, SshFailure> {
-    match connect(control, access, &[], &[]).await {
+    let changed = match connect(control, access, &[], &[]).await {
         SshFailure::LoginRefused { .. } => return Ok(HostKeys::Known),
-        SshFailure::HostKeyUnknown { .. } | SshFailure::HostKeyChanged { .. } => {}
+        SshFailure::HostKeyUnknown { .. } => false,
+        SshFailure::HostKeyChanged { .. } => true,
         failure => return Err(failure),
-    }
+    };
     let here = |error: &dyn std::fmt::Display| SshFailure::Here {
         detail: error.to_string(),
     };
@@ -72,6 +75,7 @@ async fn of_host(control: &Control, access: &SshAccess) -> Result<HostKeys, SshF
     }
     match last {
         Some(failure) if keys.is_empty() => Err(failure),
+        _ if changed => Ok(HostKeys::Changed(keys)),
         _ => Ok(HostKeys::Unknown(keys)),
     }
 }

@@ -98,7 +98,11 @@ pub async fn keys_behind_a_jump_host() {
         std::fs::write(file, "").expect("written");
     }
 
-    let key = known.split_once(' ').expect("a line").1;
+    let (name, key) = known.split_once(' ').expect("a line");
+    let earlier = new_key(&rig.dir.path().join("earlier"));
+    rig.hashed(&own, &format!("{name} {earlier}\n"));
+    assert_eq!(rig.keys().await, Ok(HostKeys::Changed(lines)));
+
     std::fs::write(&pinned, &known).expect("written");
     std::fs::write(&own, format!("@revoked * {key}")).expect("written");
     assert_eq!(rig.keys().await, Err(SshFailure::HostKeyRevoked));

@@ -108,8 +108,9 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
     let ways = reach::access_to_all(&cluster)?;
     let shown = host_keys(&control, &ways).await;
     for ((node, way), shown) in nodes.zip(ways).zip(shown) {
-        let lines = match shown {
-            Ok(HostKeys::Unknown(lines)) => lines,
+        let (lines, changed) = match shown {
+            Ok(HostKeys::Unknown(lines)) => (lines, false),
+            Ok(HostKeys::Changed(lines)) => (lines, true),
             Ok(HostKeys::Known) => {
                 console.say(format!("{node} ({}): pinned already", way.address));
                 continue;
@@ -139,6 +140,11 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
         );
         for key in &keys {
             console.say(format!("  {key}"));
+        }
+        if changed {
+            console.warn(format!(
+                "a known hosts file has another key for {node} ({host}): it is another machine now, or an attacker intercepts the connection"
+            ));
         }
         fresh.push((node.clone(), host, keys));
     }
@@ -250,10 +256,29 @@ fn read_pinned(path: &Path) -> Result<BTreeMap<String, Vec<HostKey>>, Failure> {
     Ok(pinned)
 }
 
+/// Whether a word is a complete public key in base64: its type and further fields, each after its length.
+fn is_whole_key(word: &str) -> bool {
+    let bytes = STANDARD.decode(word).unwrap_or_default();
+    let (mut rest, mut fields) = (bytes.as_slice(), 0);
+    while let Some((length, field)) = rest.split_first_chunk::<4>() {
+        let Some(after) = field.get(u32::from_be_bytes(*length) as usize..) else {
+            return false;
+        };
+        rest = after;
+        fields += 1;
+    }
+    rest.is_empty() && fields > 1
+}
+
 fn pin(path: &Path, hosts: &[(String, Vec<HostKey>)]) -> Result<(), Failure> {
     let mut text = known_hosts(path)?;
-    // An earlier version that was interrupted may have left half a line.
-    text.truncate(text.rfind('\n').map_or(0, |end| end + 1));
+    // An editor may have left the last line without a line break, and an earlier version that was interrupted may have left half a line.
+    let last = text.rfind('\n').map_or(0, |end| end + 1);
+    if text[last..].split_whitespace().any(is_whole_key) {
+        text.push('\n');
+    } else {
+        text.truncate(last);
+    }
     for (host, keys) in hosts {
         for key in keys {
             text += &format!("{host} {} {}\n", key.kind, key.key);
@@ -295,6 +320,18 @@ mod tests {
         let pinned = read_pinned(&path).unwrap();
         let hosts: Vec<&String> = pinned.keys().collect();
         assert_eq!(hosts, ["10.0.0.1", "10.0.0.3"]);
+    }
+
+    #[test]
+    fn a_whole_key_without_a_line_break_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("known_hosts");
+        for (key, hosts) in [(KEY, 2), (&KEY[..40], 1)] {
+            std::fs::write(&path, format!("10.0.0.1 ssh-ed25519 {key}")).unwrap();
+            let keys = keys_of(&format!("10.0.0.2 ssh-ed25519 {KEY}"));
+            pin(&path, &[("10.0.0.2".into(), keys)]).unwrap();
+            assert_eq!(read_pinned(&path).unwrap().len(), hosts);
+        }
     }
 
     #[test]
