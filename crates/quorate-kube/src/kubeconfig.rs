@@ -196,6 +196,9 @@ struct Context {
 
 impl File {
     pub(crate) fn parse(text: &str) -> Result<File, KubeconfigError> {
+        // Templates often end with a document separator, which kubectl ignores.
+        let before = text.trim_end().strip_suffix("---");
+        let text = before.filter(|rest| rest.ends_with('\n')).unwrap_or(text);
         // The parser's own message would quote the lines around the error, which may contain a key.
         let file: Option<File> = serde_saphyr::from_str(text).map_err(|err| {
             let (line, column) = err.location().map_or((0, 0), |l| (l.line(), l.column()));
@@ -519,4 +522,18 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, KubeconfigError> {
         });
     }
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::File;
+
+    #[test]
+    fn a_separator_at_the_end_is_ignored() {
+        for end in ["\n---", "\n---\n\n", "\r\n---\r\n"] {
+            let text = format!("clusters: [{{ name: lab, cluster: {{ server: a }} }}]{end}");
+            let file = File::parse(&text).unwrap();
+            assert_eq!(file.clusters.unwrap_or_default().len(), 1, "{end:?}");
+        }
+    }
 }

@@ -226,7 +226,12 @@ impl<'t> Reader<'_, '_, 't> {
                 (Event::DocumentEnd, _) => {}
                 (Event::StreamEnd, _) => return Ok(()),
                 (_, span) => {
-                    self.not_plain(span, "a second document");
+                    let message = "a cluster file is plain YAML, this is a second document";
+                    let help = "remove `---` and what follows it: a file describes one cluster";
+                    self.findings
+                        .report(Code::NotPlainYaml, span, message.to_owned())
+                        .help
+                        .push(help.into());
                     return Err(Broken);
                 }
             }
