@@ -65,6 +65,60 @@ async fn foreign_clusters_are_judged() {
     assert!(paths.len() >= 18, "only {} clusters", paths.len());
 }
 
+/// Changes recorded clusters as their reports advise, with the printed values.
+#[tokio::test(start_paused = true)]
+async fn following_the_advice_makes_a_cluster_ready() {
+    let (intent, seen) = ordinary().await;
+    let check = |written: &str, follow: &dyn Fn(&str, &str) -> String| {
+        let (recorded, _) = written.split_once("---\n").unwrap();
+        let before = judge(&intent, &seen, recorded);
+        assert!(before.contains("demo: ready after"), "{before}");
+        let after = judge(&intent, &seen, &follow(recorded, &before));
+        assert!(after.contains("demo: ready to convert"), "{before}{after}");
+    };
+    let addresses = include_str!("adopt/one-address-for-all.txt");
+    check(addresses, &|recorded, said| {
+        let mut recorded = recorded.to_owned();
+        for line in said.lines().filter(|line| line.contains("--node-ip=")) {
+            let (node, ip) = (word_after(line, "]: node "), word_after(line, "--node-ip="));
+            recorded += &format!("api/cp-1/nodes/{node}/addresses = [\"{ip}\"]\n");
+            if node == "cp-1" {
+                let values = json!({ "node-ip": ip });
+                recorded += &format!("hosts/cp-1/kubelet/own/values = {values}\n");
+            }
+        }
+        recorded
+    });
+    let network = include_str!("adopt/address-of-second-network.txt");
+    for choice in ["replace it with ", ", or with "] {
+        check(network, &|recorded, said| {
+            recorded.replace("192.0.2.11", word_after(said, choice))
+        });
+    }
+    check(include_str!("adopt/proxy.txt"), &|recorded, said| {
+        let old = "127.0.0.1,localhost,10.0.0.11,10.96.0.0/12";
+        recorded.replace(old, word_after(said, "write NO_PROXY="))
+    });
+    let arguments = include_str!("adopt/kubelet-arguments-by-hand.txt");
+    check(arguments, &|recorded, said| {
+        let node = word_after(said, "/etc/default/kubelet on ");
+        let values = json!({ "root-dir": word_after(said, "--root-dir: ") });
+        let own = json!({ "values": values, "others": ["token-file"] });
+        let pods: u32 = word_after(said, "maxPods: ").parse().unwrap();
+        let shared = Value::from(json!({ "maxPods": pods }).to_string());
+        format!(
+            "{recorded}hosts/{node}/kubelet/own = {own}\napi/cp-1/kubeadm/adopted/kubelet = {shared}\n"
+        )
+    });
+}
+
+/// The word that follows `start` in a report, without punctuation.
+fn word_after<'a>(said: &'a str, start: &str) -> &'a str {
+    let (_, rest) = said.split_once(start).expect(start);
+    let word = rest.split_whitespace().next().expect(start);
+    word.trim_end_matches([',', ':'])
+}
+
 /// Runs the printed command for a `kubelet.conf` with its first certificate on such a file.
 #[test]
 fn an_old_kubelet_conf_is_led_to_the_renewed_certificate() {
