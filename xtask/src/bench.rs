@@ -8,7 +8,7 @@ use std::{
 use anyhow::Result;
 
 use crate::{
-    build,
+    bench_lb, build,
     machine::{self, Machine},
     progress::Progress,
     scale,
@@ -35,6 +35,12 @@ enum Name {
     Convert,
     /// Run `status`, and `apply` without changes, with 50 and 500 simulated nodes: how time and memory grow.
     Scale,
+    /// Compare the load balancer with HAProxy, nginx and Envoy: failover, CPU time, latency, memory.
+    Lb,
+    /// Count their false failovers in an hour on overloaded cores.
+    LbSoak,
+    /// Power off leaders, with default and with tuned timers: the gap in writes, and the time until a new pod runs.
+    Failover,
 }
 
 /// The Python packages of Ansible and Mitogen.
@@ -49,7 +55,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Name::Replace => "bench-replace",
         Name::Orchestrate => "bench-orchestrate",
         Name::Convert => "bench-convert",
+        Name::Failover => "bench-failover",
         Name::Scale => return scale::run(options.rounds),
+        Name::Lb => return bench_lb::run("compare", options.rounds),
+        Name::LbSoak => return bench_lb::run("soak", options.rounds),
     };
     let mut progress = Progress::new(5);
     machine::ensure_packages(&mut progress, true)?;
@@ -60,7 +69,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let quorate = build::quorate(&mut progress)?;
     let bundle = build::bundle(&mut progress, &quorate, build::KUBERNETES)?;
     let variables = match options.name {
-        Name::Replace | Name::Convert | Name::Scale => Vec::new(),
+        Name::Replace | Name::Convert | Name::Failover | Name::Scale | Name::Lb | Name::LbSoak => {
+            Vec::new()
+        }
         Name::Orchestrate => plays(&mut progress)?,
     };
     let status = Command::new(program)

@@ -236,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_failed_check_comes_with_its_details() {
-        let log = " 1.0 s  ok      a\nnoise\n 2.0 s  FAILED  b\n\nrefused: why\n 3.0 s  ok      c\n";
+        let log =
+            " 1.0 s  ok      a\nnoise\n 2.0 s  FAILED  b\n\nrefused: why\n 3.0 s  ok      c\n";
         assert_eq!(failed_checks(log), ["2.0 s  FAILED  b\nrefused: why"]);
     }
 

@@ -4,6 +4,7 @@
 //! shown in [`progress`].
 
 mod bench;
+mod bench_lb;
 mod build;
 mod fences;
 mod live;

@@ -308,6 +308,15 @@ impl Serving {
                 }
                 stream.shutdown().await
             }
+            // The same at the lowest cost, in whole MiB.
+            "zeros" => {
+                let piece = vec![0; 1 << 20];
+                for _ in 0..number >> 20 {
+                    stream.write_all(&piece).await?;
+                    tokio::task::yield_now().await;
+                }
+                stream.shutdown().await
+            }
             // Reads to the end, then sends a digest of the bytes.
             "digest" => {
                 let mut sum = Sum::default();
