@@ -85,11 +85,13 @@ async fn run_planned<H: Hosts, I: Infra>(
     let mut held = None;
     let verdict = run.to_the_end(operator, &mut held).await;
     // What stops these is fixed with other commands, such as `replace`. The hosts' records of an upgrade keep out those that would do harm.
-    let needs_a_fix = matches!(intent.goal, Goal::Upgrade { .. } | Goal::Defragment { .. })
-        && matches!(
-            verdict,
-            Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unseen { .. }
-        );
+    let needs_a_fix = matches!(
+        intent.goal,
+        Goal::Upgrade { .. } | Goal::Defragment { .. } | Goal::Tune { .. }
+    ) && matches!(
+        verdict,
+        Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unseen { .. }
+    );
     if let Some(held) = held
         && (matches!(verdict, Verdict::Done | Verdict::More) || needs_a_fix || !run.acted.get())
     {

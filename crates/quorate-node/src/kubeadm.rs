@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use quorate_plan::{
     kubeadm::{ClusterSettings, PROXY_MODE, Peer},
     proxies,
+    timers::TimerFlags,
 };
 
 use crate::{
@@ -26,6 +27,7 @@ pub(crate) struct Kubeadm<'a> {
     config: Private,
     /// Environment variables that kubeadm copies into static pods.
     proxies: BTreeMap<String, String>,
+    timers: TimerFlags,
     within: Duration,
 }
 
@@ -115,6 +117,7 @@ impl<'a> Kubeadm<'a> {
             program: "kubeadm".to_owned(),
             config: Private::file(paths, "kubeadm.yaml", text.as_bytes())?,
             proxies: settings.proxies(node),
+            timers: settings.timers.clone(),
             within,
         })
     }
@@ -132,6 +135,7 @@ impl<'a> Kubeadm<'a> {
             program: program.to_owned(),
             config: Private::file(paths, "kubeadm.yaml", text.as_bytes())?,
             proxies: BTreeMap::new(),
+            timers: TimerFlags::default(),
             within: TOOL_WITHIN,
         })
     }
@@ -200,11 +204,42 @@ impl<'a> Kubeadm<'a> {
                 continue;
             };
             if let Some(text) = durable::read_text(&path)? {
-                found.insert(name.to_owned(), text);
+                found.insert(name.to_owned(), with_timers(text, name, &self.timers));
             }
         }
         Ok(found)
     }
+}
+
+/// Replaces a flag in the manifest's command, or adds it after the last one.
+pub(crate) fn with_flag(manifest: &str, name: &str, value: &str) -> String {
+    let flag = |line: &str| line.trim_start().strip_prefix("- --").map(str::to_owned);
+    let is_it = |line: &str| flag(line).is_some_and(|f| f.split('=').next() == Some(name));
+    let lines: Vec<&str> = manifest.lines().collect();
+    let at = lines.iter().position(|line| is_it(line));
+    let last = lines.iter().rposition(|line| flag(line).is_some());
+    let mut out = String::new();
+    for (number, line) in lines.iter().enumerate() {
+        let indent = &line[..line.len() - line.trim_start().len()];
+        let own = format!("{indent}- --{name}={value}\n");
+        if Some(number) == at {
+            out.push_str(&own);
+            continue;
+        }
+        out.push_str(line);
+        out.push('\n');
+        if at.is_none() && Some(number) == last {
+            out.push_str(&own);
+        }
+    }
+    out
+}
+
+/// Sets the timers of one pod in its manifest.
+pub(crate) fn with_timers(manifest: String, pod: &str, timers: &TimerFlags) -> String {
+    timers.of(pod).fold(manifest, |text, (name, value)| {
+        with_flag(&text, name, value)
+    })
 }
 
 fn configuration(settings: &ClusterSettings, node: &Peer, extra: &Extra<'_>) -> String {
@@ -248,6 +283,7 @@ pub(crate) mod tests {
 
     pub(crate) fn settings() -> ClusterSettings {
         ClusterSettings {
+            timers: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),
             endpoint: EndpointName {

@@ -126,6 +126,7 @@ impl Intent {
                 bundle: spec.bundle.clone(),
                 packages: spec.packages.clone(),
                 installs_nothing: spec.installs_nothing,
+                timers: spec.timers,
             },
             bundle: bundle.clone(),
             binary: binary.clone(),
@@ -228,6 +229,11 @@ pub enum Goal {
         last: Option<NodeName>,
         /// Whether the history is discarded first.
         compact: bool,
+    },
+    /// The control-plane nodes run with these timers.
+    Tune {
+        /// The flags that set them.
+        flags: crate::timers::TimerFlags,
     },
     /// All nodes run the Kubernetes version of the file.
     #[serde(rename_all = "camelCase")]
@@ -376,6 +382,7 @@ impl fmt::Display for Goal {
             }
             Self::Defragment { compact: true, .. } => f.write_str("etcd defrag --compact"),
             Self::Defragment { .. } => f.write_str("etcd defrag"),
+            Self::Tune { .. } => f.write_str("tune"),
             Self::KeepOldAddress => f.write_str("convert --keep-old-endpoint"),
             Self::Restore { restore, .. } if restore.recovers => f.write_str("recover"),
             Self::Restore { .. } => f.write_str("restore"),

@@ -20,6 +20,7 @@ use crate::{
     observation::{Kubelet, MachineKind},
     proxies,
     spec::Packages,
+    timers::TimerFlags,
 };
 
 /// How containerd and the kubelet are configured on a machine of this kind.
@@ -66,6 +67,9 @@ pub struct ClusterSettings {
     /// created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted: Option<Box<Adopted>>,
+    /// Flags that are added to the manifests that kubeadm renders.
+    #[serde(default, skip_serializing_if = "TimerFlags::is_empty")]
+    pub timers: TimerFlags,
 }
 
 /// The line in kube-proxy's configuration that selects its mode. A cluster with another mode keeps it.
@@ -337,6 +341,7 @@ mod tests {
             ..Adopted::read(text, Some("resolvConf: /run/systemd/resolve/resolv.conf")).unwrap()
         };
         ClusterSettings {
+            timers: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),
             endpoint: EndpointName {

@@ -48,6 +48,7 @@ pub mod state;
 pub mod step;
 mod testimony;
 pub mod text;
+pub mod timers;
 pub mod version;
 pub mod votes;
 pub mod wire;

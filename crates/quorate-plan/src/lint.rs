@@ -263,7 +263,7 @@ impl<'a> Reader<'a> {
                     && self.seen.etcd.values().any(
                         |view| matches!(view.get(), Ok(Some(view)) if view.is_out_of_space()),
                     ) => {}
-            HostState::Defragmented(_) | HostState::Maintained(_) => {
+            HostState::Defragmented(_) | HostState::Maintained(_) | HostState::Tuned(_) => {
                 self.stops_serving(stage, on, "is maintained")
             }
             HostState::ControlPlaneUpgraded(_) | HostState::KubeletUpgraded(_) => {

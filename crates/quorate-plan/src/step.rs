@@ -50,6 +50,7 @@ impl fmt::Display for Place {
 /// An end state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::large_enum_variant, reason = "nearly all steps are on hosts")]
 pub enum Ensure {
     /// Of a host, reached by the `quorate` binary on it.
     Host(HostState),

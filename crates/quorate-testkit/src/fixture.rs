@@ -201,6 +201,7 @@ impl Cluster {
             },
             bundle: None,
             installs_nothing: false,
+            timers: Default::default(),
             packages: None,
         }
     }

@@ -68,6 +68,7 @@ pub enum Command {
     Upgrade(commands::upgrade::Arguments),
     Maintain(commands::maintain::Arguments),
     Reboot(commands::reboot::Arguments),
+    Tune(commands::tune::Arguments),
     #[command(subcommand)]
     Etcd(commands::etcd::Command),
     #[command(subcommand)]

@@ -132,6 +132,7 @@ impl Known {
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
             | Goal::Defragment { .. }
+            | Goal::Tune { .. }
             | Goal::Maintain { .. }
             | Goal::Upgrade { .. }
             | Goal::ScheduleBackups { .. }
@@ -196,6 +197,7 @@ impl Known {
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
                 | Goal::Defragment { .. }
+                | Goal::Tune { .. }
                 | Goal::Maintain { .. }
                 | Goal::Upgrade { .. }
                 | Goal::ScheduleBackups { .. } => false,

@@ -6,7 +6,7 @@
 //! | `$ quorate …` | runs a command. `@` is the folder with the cluster file |
 //! | `> word` | types the answer to the next command's question |
 //! | `! cluster masters=3 …` | writes `@/demo.yaml` with these settings, see [`quorate_testkit::cluster_file`] |
-//! | `! want workers: { count: 2 }` | replaces that line of the cluster file |
+//! | `! want workers: { count: 2 }` | replaces or adds that line of the cluster file |
 //! | `! apply` | builds the cluster without output |
 //! | `! bundle 1.35.4` | writes one more bundle, `@/1.35.4` |
 //! | `! as bob` | another user runs the next command |
@@ -342,11 +342,14 @@ async fn happen(lab: &Lab, event: &str) -> String {
         ("want", line) => {
             let old = fs::read_to_string(lab.directory.join(lab.file)).unwrap();
             let (key, _) = line.split_once(' ').unwrap();
-            let new: String = old
+            let mut new: String = old
                 .lines()
                 .map(|old| format!("{}\n", if old.starts_with(key) { line } else { old }))
                 .collect();
-            assert_ne!(old, new, "the file has a line `{key}`");
+            if !new.contains(line) {
+                new += line;
+            }
+            assert_ne!(old, new, "the file has this line already");
             lab.write(&new);
         }
         ("bundle", version) => lab::write_bundle(&lab.directory.join(version), version),

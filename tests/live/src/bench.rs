@@ -49,6 +49,14 @@ pub const BENCHES: &[Case] = &[
         run: replace,
     },
     Case {
+        name: "bench-failover",
+        full: true,
+        budget_s: 1800,
+        kubernetes: None,
+        about: "leaders lose power, with default and with tuned timers",
+        run: crate::tune::bench,
+    },
+    Case {
         name: bench_orchestrate::NAME,
         full: true,
         budget_s: 1800,
@@ -256,7 +264,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 /// Durations of several runs, in seconds.
 pub struct Figures {
-    median: f64,
+    pub median: f64,
     all: Vec<f64>,
 }
 

@@ -13,7 +13,7 @@ pub const ETCDCTL: &str = "ETCDCTL_API=3 etcdctl --endpoints https://127.0.0.1:2
 
 /// The API through the endpoint, with an administrator's kubeconfig on this machine.
 pub struct Api {
-    kubeconfig: PathBuf,
+    pub kubeconfig: PathBuf,
     /// Additional kubectl flags if this machine does not resolve the endpoint's name.
     flags: Vec<String>,
 }

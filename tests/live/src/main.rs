@@ -57,6 +57,7 @@ mod restore;
 mod shared_address;
 mod ssh_serial;
 mod stage;
+mod tune;
 mod upgrade;
 mod workload;
 
@@ -77,7 +78,7 @@ const CASES: &[Case] = &[
     Case {
         name: "ordinary",
         full: false,
-        budget_s: 345,
+        budget_s: 370,
         kubernetes: None,
         about: "under load at both addresses: an ordinary single control-plane node becomes three, then the first one loses power",
         run: ordinary::run,
@@ -137,6 +138,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, etcd is defragmented, and a worker is removed",
         run: reboot::run,
+    },
+    Case {
+        name: "tune",
+        full: true,
+        budget_s: 480,
+        kubernetes: None,
+        about: "under load: etcd gets measured timers, and a replaced node inherits them",
+        run: tune::run,
     },
     Case {
         name: "upgrade",

@@ -185,6 +185,7 @@ fn etcd_view() -> EtcdView {
         db_bytes: 0,
         db_in_use_bytes: 0,
         db_quota_bytes: 2 << 30,
+        round_trip_ms: Some(1),
         fsync_p99_ms: Seen::now(1),
         active_peers: Seen::now(BTreeSet::new()),
         linearizable: false,

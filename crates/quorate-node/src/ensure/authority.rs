@@ -102,6 +102,7 @@ fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
         )
     })?;
     let settings = ClusterSettings {
+        timers: Default::default(),
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),
         endpoint: spec.endpoint.clone(),

@@ -18,7 +18,7 @@ use crate::{
     durable::{self, FileError},
     error::ActionError,
     facts,
-    kubeadm::{Extra, Kubeadm},
+    kubeadm::{Extra, Kubeadm, with_flag},
     paths::Paths,
     shown,
 };
@@ -214,30 +214,6 @@ fn names(members: &[quorate_etcd::Member]) -> String {
         .map(|member| format!("{} ({})", member.id, member.peer_urls.join(", ")))
         .collect();
     texts.join("; ")
-}
-
-/// Replaces a flag in the manifest's command, or adds it after the last one.
-fn with_flag(manifest: &str, name: &str, value: &str) -> String {
-    let flag = |line: &str| line.trim_start().strip_prefix("- --").map(str::to_owned);
-    let is_it = |line: &str| flag(line).is_some_and(|f| f.split('=').next() == Some(name));
-    let lines: Vec<&str> = manifest.lines().collect();
-    let at = lines.iter().position(|line| is_it(line));
-    let last = lines.iter().rposition(|line| flag(line).is_some());
-    let mut out = String::new();
-    for (number, line) in lines.iter().enumerate() {
-        let indent = &line[..line.len() - line.trim_start().len()];
-        let own = format!("{indent}- --{name}={value}\n");
-        if Some(number) == at {
-            out.push_str(&own);
-            continue;
-        }
-        out.push_str(line);
-        out.push('\n');
-        if at.is_none() && Some(number) == last {
-            out.push_str(&own);
-        }
-    }
-    out
 }
 
 #[cfg(test)]

@@ -59,6 +59,7 @@ mod serving;
 mod serving_certificate;
 mod shared_address;
 mod tokens_deleted;
+mod tuned;
 mod upgrade;
 mod uploaded_certs_deleted;
 mod voter;

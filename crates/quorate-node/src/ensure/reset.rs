@@ -66,6 +66,7 @@ impl Act for state::Reset {
         guarded::lift(work).await?;
         restore::forget(work).await?;
         super::upgrade::forget(work.paths)?;
+        durable::remove(&work.paths.state(facts::maintenance::RESTARTING))?;
         backups_scheduled::remove(work).await?;
         durable::remove(&work.paths.run(facts::REHEARSAL))?;
         // The data is archived, so the kubelet may start without it.
@@ -285,6 +286,7 @@ mod tests {
             db_bytes: 0,
             db_in_use_bytes: 0,
             db_quota_bytes: 0,
+            round_trip_ms: Some(1),
             fsync_p99_ms: Seen::now(1),
             active_peers: Seen::now([].into()),
             linearizable: true,

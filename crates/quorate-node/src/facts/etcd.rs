@@ -46,6 +46,7 @@ pub(crate) async fn counted(
     let term = leads.then_some(view.raft_term);
     Ok(EtcdView {
         fsync_p99_ms: metrics.fsync_p99_ms,
+        round_trip_ms: metrics.round_trip_ms,
         active_peers: heard.active(term, &metrics.peers, Instant::now()),
         ..view
     })
@@ -77,6 +78,7 @@ pub(crate) async fn view(client: &Client) -> Result<EtcdView, EtcdError> {
         db_bytes: status.db_size,
         db_in_use_bytes: status.db_size_in_use,
         db_quota_bytes: status.db_size_quota,
+        round_trip_ms: None,
         fsync_p99_ms: Seen::Unknown(Missing::not_looked("etcd's metrics")),
         active_peers: Seen::Unknown(Missing::not_looked("etcd's metrics")),
         linearizable,

@@ -10,9 +10,11 @@ use crate::{
 /// Names in Quorate's state.
 pub(crate) const UPGRADE: &str = "upgrade.json";
 pub(crate) const COMPLETED: &str = "maintenance-completed";
+pub(crate) const RESTARTING: &str = "restarting-pods.json";
 
 pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
     Ok(Maintenance {
+        restarts_pods: paths.state(RESTARTING).exists(),
         reboot_required: paths.at("/run/reboot-required").exists(),
         completed: durable::read_text(&paths.state(COMPLETED))?,
         upgrade: durable::read_json(&paths.state(UPGRADE))?,

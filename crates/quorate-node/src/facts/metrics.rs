@@ -26,6 +26,9 @@ const PEERS: &str = "etcd_network_active_peers";
 /// One sample for each member from which this one has ever received data.
 const RECEIVED: &str = "etcd_network_peer_received_bytes_total";
 
+/// A histogram for each peer, with a sample or two every 30 s.
+const ROUND_TRIP: &str = "etcd_network_peer_round_trip_time_seconds_bucket";
+
 /// Whether the member knows a leader.
 const HAS_LEADER: &str = "etcd_server_has_leader";
 
@@ -36,6 +39,8 @@ const APPLIED: &str = "etcd_server_proposals_applied_total";
 pub(crate) struct Metrics {
     /// See [`quorate_plan::observation::EtcdView::fsync_p99_ms`].
     pub(crate) fsync_p99_ms: Seen<u64>,
+    /// See [`quorate_plan::observation::EtcdView::round_trip_ms`].
+    pub(crate) round_trip_ms: Option<u64>,
     /// The peers that it has streams with, and the data received from them.
     pub(crate) peers: Seen<Counted>,
 }
@@ -43,6 +48,7 @@ pub(crate) struct Metrics {
 pub(super) async fn look(manifests: &BTreeMap<String, Manifest>) -> Metrics {
     let missing = |missing: Missing| Metrics {
         fsync_p99_ms: Seen::Unknown(missing.clone()),
+        round_trip_ms: None,
         peers: Seen::Unknown(missing),
     };
     let Some(address) = manifests.get("etcd").and_then(address) else {
@@ -63,6 +69,7 @@ pub(super) async fn look(manifests: &BTreeMap<String, Manifest>) -> Metrics {
         }
     };
     Metrics {
+        round_trip_ms: round_trip_ms(&text),
         fsync_p99_ms: match fsync_p99_ms(&text) {
             Ok(ms) => Seen::now(ms),
             Err(missing) => Seen::Unknown(missing),
@@ -207,6 +214,25 @@ fn fsync_p99_ms(text: &str) -> Result<u64, Missing> {
     Ok((largest * 1000.0).ceil() as u64)
 }
 
+/// The highest median of any peer. There are too few samples for a higher percentile, and the first ones include a TLS handshake.
+fn round_trip_ms(text: &str) -> Option<u64> {
+    const SAMPLES_MIN: f64 = 4.0;
+    let mut peers: BTreeMap<&str, Vec<(f64, f64)>> = BTreeMap::new();
+    for (labels, count) in samples(text, ROUND_TRIP) {
+        let bound_s = label(labels, "le")?.parse().ok()?;
+        peers
+            .entry(label(labels, "To")?)
+            .or_default()
+            .push((bound_s, count));
+    }
+    let median_ms = |buckets: &Vec<(f64, f64)>| {
+        let (_, total) = buckets.last().filter(|(_, total)| *total >= SAMPLES_MIN)?;
+        let (bound_s, _) = buckets.iter().find(|(_, count)| 2.0 * count >= *total)?;
+        Some((bound_s * 1000.0).ceil() as u64)
+    };
+    peers.values().filter_map(median_ms).max()
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -227,6 +253,22 @@ etcd_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"} 1000
 etcd_disk_wal_fsync_duration_seconds_sum 0.9
 etcd_disk_wal_fsync_duration_seconds_count 1000
 ";
+
+    #[test]
+    fn the_farthest_peer_decides_the_round_trip() {
+        let peer = |to: &str, counts: [u8; 3]| {
+            let buckets = ["0.0008", "0.0256", "+Inf"].into_iter().zip(counts);
+            buckets
+                .map(|(le, count)| format!("{ROUND_TRIP}{{To=\"{to}\",le=\"{le}\"}} {count}\n"))
+                .collect::<String>()
+        };
+        assert_eq!(round_trip_ms(&peer("a", [2, 2, 2])), None);
+        assert_eq!(round_trip_ms(&peer("a", [8, 9, 10])), Some(1));
+        assert_eq!(
+            round_trip_ms(&(peer("a", [8, 9, 10]) + &peer("b", [1, 6, 6]))),
+            Some(26)
+        );
+    }
 
     #[test]
     fn peers_are_known_by_the_whole_of_their_ids() {

@@ -243,6 +243,9 @@ network, outside any DHCP range.";
 With `balancer: { on: controlPlane }` an address moves from one control-plane node to another, and the new holder announces it. Cloud networks ignore
 such announcements, because they assign addresses to machines themselves. Hosts that Terraform created use a Network Load Balancer instead, which is
 the default there, or an existing load balancer with `balancer: { kind: external }`.";
+    BadTimer = "Q0414", "timer out of range", "\
+`etcd.timers.heartbeatMs` is 10 to 1000. `electionMs` is 200 to 10000, and etcd does not start unless it is at least five heartbeats.
+`controlPlane.leaderLeaseSeconds` is 5 to 300. With shorter timers, an ordinary pause of a process would count as its failure.";
 
     // 05: warnings.
     LoadBalancerName = "Q0501", "endpoint that is a cloud load balancer's own name", "\

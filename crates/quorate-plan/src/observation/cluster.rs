@@ -43,6 +43,9 @@ pub struct EtcdView {
     /// of a bucket of `etcd_disk_wal_fsync_duration_seconds`, so the only other thing known is that more of them took longer than the next lower
     /// bound. Unknown while there were too few syncs.
     pub fsync_p99_ms: Seen<u64>,
+    /// The median round trip to its farthest peer, rounded up to a bucket's bound. `None`: it has measured too few.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip_ms: Option<u64>,
     /// Members that it was in contact with during the last 5 s. Only the leader knows this, because every follower responds to it ten times per
     /// second. During the first 5 s of observing a host, an open stream counts as a response, although it can outlive a dead peer by minutes.
     pub active_peers: Seen<BTreeSet<MemberId>>,

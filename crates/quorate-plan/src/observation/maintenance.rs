@@ -15,6 +15,9 @@ pub struct Maintenance {
     pub completed: Option<String>,
     /// An upgrade that is staged here and not finished.
     pub upgrade: Option<UpgradeRecord>,
+    /// Static pods have new timers, and have not been healthy since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_pods: bool,
 }
 
 impl Maintenance {

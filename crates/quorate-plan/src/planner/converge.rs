@@ -120,7 +120,7 @@ impl<'a> Convergence<'a> {
     fn of(intent: &'a Intent, seen: &'a Observation) -> Result<Self, Refusal> {
         let spec = &intent.spec;
         let kind = situation::machine_kind(spec, seen)?;
-        let settings = situation::settings(intent, kind, situation::adopted(spec, seen)?);
+        let settings = situation::settings(intent, seen, kind, situation::adopted(spec, seen)?);
         let founding = situation::founding(intent, seen)?;
         let mut voters = situation::voters(spec, seen, founding.as_ref())?;
         situation::unchanged(spec, seen)?;
@@ -169,6 +169,7 @@ impl<'a> Convergence<'a> {
             seen,
             settings: situation::settings(
                 intent,
+                seen,
                 situation::machine_kind(spec, seen)?,
                 situation::adopted(spec, seen)?,
             ),

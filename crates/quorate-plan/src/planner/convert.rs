@@ -122,6 +122,7 @@ impl<'a> Foreign<'a> {
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
                 | Goal::Defragment { .. }
+                | Goal::Tune { .. }
                 | Goal::Maintain { .. }
                 | Goal::Upgrade { .. }
                 | Goal::ScheduleBackups { .. }
@@ -205,7 +206,7 @@ impl<'a> Foreign<'a> {
         let spec = &self.intent.spec;
         let kind = situation::machine_kind(spec, self.seen)?;
         let adopted = self.adopted()?.clone().like(self.facts)?;
-        let mut settings = situation::settings(self.intent, kind, Some(adopted));
+        let mut settings = situation::settings(self.intent, self.seen, kind, Some(adopted));
         let serving = self.facts.pki.get()?.certificates.get("pki/apiserver.crt");
         let names = serving.into_iter().flat_map(|serving| &serving.sans);
         // kubeadm adds these names itself.

@@ -21,6 +21,7 @@ mod repair;
 mod replace;
 mod restore;
 mod rolling;
+mod tune;
 mod unconvert;
 mod upgrade;
 
@@ -61,6 +62,7 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
         Goal::Defragment { id, last, compact } => {
             defragment::plan(intent, seen, id, last.as_ref(), *compact)
         }
+        Goal::Tune { flags } => tune::plan(intent, seen, flags),
         Goal::Repair => repair::plan(intent, seen),
         Goal::Convert { pause_after } => convert::plan(intent, seen, *pause_after),
         Goal::Unconvert => unconvert::plan(intent, seen),

@@ -174,7 +174,7 @@ fn refuses_swap(
         Role::Balancer => false,
     };
     let kind = situation::machine_kind(&intent.spec, seen)?;
-    let mut kubelet = situation::settings(intent, kind, adopted).kubelet();
+    let mut kubelet = situation::settings(intent, seen, kind, adopted).kubelet();
     if let Some(installed) = facts.kubelet.get()? {
         kubelet.own = installed.own.clone();
     }
@@ -194,6 +194,7 @@ fn made_here(intent: &Intent, seen: &Observation) -> bool {
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

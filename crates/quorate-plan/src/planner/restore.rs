@@ -204,7 +204,7 @@ impl<'a> Restoration<'a> {
         );
         let kind = situation::machine_kind(spec, seen)?;
         let adopted = backup.kubeadm.adopted.as_deref().cloned();
-        let settings = situation::settings(intent, kind, adopted);
+        let settings = situation::settings(intent, seen, kind, adopted);
         let mut cluster = Convergence::of_foreign(intent, seen, settings, BTreeSet::new());
         cluster.only = Some(to_prepare);
         Ok(Self {

@@ -80,7 +80,7 @@ fn draft_upgrade(
         Some(_) => Convergence::of_foreign(
             intent,
             seen,
-            situation::settings(intent, situation::machine_kind(spec, seen)?, None),
+            situation::settings(intent, seen, situation::machine_kind(spec, seen)?, None),
             BTreeSet::new(),
         ),
         None => Convergence::of_running(intent, seen, BTreeSet::new(), Reason::Asked)?,

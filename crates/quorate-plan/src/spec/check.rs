@@ -82,6 +82,7 @@ pub(super) fn check(
         provider: &provider,
     };
 
+    let timers = super::timers::check(findings, file.etcd, control_plane.leader_lease_s);
     let bring_up = bootstrap(findings, control_plane.bootstrap, control_plane.bring_up);
     let masters = ways.group(
         findings,
@@ -170,7 +171,7 @@ pub(super) fn check(
                 directory: directory.to_owned(),
             },
         },
-        installs_nothing: file.components.as_ref().is_some_and(|components| {
+        timers, installs_nothing: file.components.as_ref().is_some_and(|components| {
             matches!(&components.source, Some(source) if source.value == raw::Source::Hosts)
         }),
         bundle: file

@@ -15,6 +15,7 @@ mod packages;
 pub mod parse;
 mod raw;
 mod read;
+mod timers;
 mod yaml;
 
 use std::{
@@ -25,7 +26,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterName, NodeName, address::EndpointName, address::Peer};
+use crate::{ClusterName, NodeName, address::EndpointName, address::Peer, timers::TimersSpec};
 
 pub use device::EtcdDevice;
 pub use inventory::{Inventory, Listed, TargetGroup};
@@ -65,6 +66,9 @@ pub struct Spec {
     /// Quorate installs no components: another tool has installed those of the existing hosts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub installs_nothing: bool,
+    /// The timers of leader elections.
+    #[serde(default, skip_serializing_if = "TimersSpec::is_empty")]
+    pub timers: TimersSpec,
 }
 
 /// What is behind the endpoint.

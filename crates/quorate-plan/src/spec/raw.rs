@@ -13,6 +13,7 @@ use super::{
     read::{Group, Read, word},
     yaml::Node,
 };
+use crate::timers::EtcdTimersSpec;
 
 /// A value, with its position in the text in bytes.
 #[derive(Clone, Debug)]
@@ -63,6 +64,7 @@ macro_rules! groups {
                 pub(super) written: BTreeSet<String>,
                 /// The position of the group.
                 #[schemars(skip)]
+                #[allow(dead_code, reason = "not every group is asked for it")]
                 pub(super) span: Span,
             }
 
@@ -126,6 +128,24 @@ groups! {
         provider = "provider": required Provider,
         /// Where Kubernetes' components come from.
         components = "components": optional Components,
+        /// Settings of etcd.
+        etcd = "etcd": optional Etcd,
+    }
+
+    /// Settings of etcd.
+    Etcd "etcd" {
+        /// How fast etcd replaces a failed leader. `quorate tune` applies a change. Default: the timers stay as they are.
+        timers = "timers": optional At<EtcdTimersSpec>,
+    }
+
+    /// Your own timers.
+    Timers "etcd.timers" {
+        /// The time between heartbeats: 10 to 1000.
+        #[schemars(required, range(min = 10, max = 1000))]
+        heartbeat_ms = "heartbeatMs": required At<u64>,
+        /// The election timeout: 200 to 10000, and at least five heartbeats.
+        #[schemars(required, range(min = 200, max = 10000))]
+        election_ms = "electionMs": required At<u64>,
     }
 
     /// The API's stable name, and the load balancer behind it.
@@ -173,6 +193,10 @@ groups! {
         bootstrap = "bootstrap": optional At<Bootstrap>,
         /// The earlier form of `bootstrap`.
         bring_up = "bringUp": optional At<BringUp>,
+        /// How long the controller manager and the scheduler of a failed node stay the leaders: 5 to 300. `quorate tune` applies a change.
+        /// Default: it stays as it is, which is 15 in a new cluster.
+        #[schemars(range(min = 5, max = 300))]
+        leader_lease_s = "leaderLeaseSeconds": optional At<u64>,
     }
 
     /// The workers.

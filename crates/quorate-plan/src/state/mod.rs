@@ -70,6 +70,7 @@ mod shared_address_peer_removed;
 mod shared_address_removed;
 mod space_alarms_disarmed;
 mod tokens_deleted;
+mod tuned;
 mod uncordoned;
 mod upgrade_finished;
 mod upgrade_staged;
@@ -297,6 +298,7 @@ macro_rules! host_states {
             shared_address_removed::SharedAddressRemoved = "sharedAddressGone",
             space_alarms_disarmed::SpaceAlarmsDisarmed = "spaceAlarmsDisarmed",
             tokens_deleted::TokensDeleted = "tokensGone",
+            tuned::Tuned = "tuned",
             uncordoned::Uncordoned = "uncordoned",
             upgrade_finished::UpgradeFinished = "upgradeFinished",
             upgrade_staged::UpgradeStaged = "upgradeStaged",

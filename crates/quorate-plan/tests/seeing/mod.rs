@@ -252,6 +252,7 @@ pub fn seen(text: &str) -> Observation {
             db_bytes: 0,
             db_in_use_bytes: 0,
             db_quota_bytes: 2 << 30,
+            round_trip_ms: Some(1),
             fsync_p99_ms: Seen::now(2),
             // Only the leader is in contact with all members.
             active_peers: if leader == Some(id(word.name)) {

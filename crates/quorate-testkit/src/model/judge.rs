@@ -319,6 +319,7 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
@@ -380,6 +381,7 @@ fn is_tidy(
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }

@@ -40,6 +40,16 @@ pub(super) fn in_repository(image: &str, repository: &str) -> String {
     format!("{repository}/{name}")
 }
 
+fn with_timers(settings: &ClusterSettings, pod: &str, mut flags: Vec<String>) -> Vec<String> {
+    flags.extend(
+        settings
+            .timers
+            .of(pod)
+            .map(|(name, value)| format!("--{name}={value}")),
+    );
+    flags
+}
+
 /// etcd's static pod manifest on a host.
 pub(super) fn etcd_manifest(
     settings: &ClusterSettings,
@@ -49,13 +59,17 @@ pub(super) fn etcd_manifest(
 ) -> Manifest {
     Manifest {
         image: image(settings, "etcd"),
-        flags: vec![
-            format!("--name={}", peer.name),
-            "--data-dir=/var/lib/etcd".to_owned(),
-            format!("--initial-advertise-peer-urls={}", peer.peer_url()),
-            format!("--initial-cluster={initial}"),
-            format!("--initial-cluster-state={state}"),
-        ],
+        flags: with_timers(
+            settings,
+            "etcd",
+            vec![
+                format!("--name={}", peer.name),
+                "--data-dir=/var/lib/etcd".to_owned(),
+                format!("--initial-advertise-peer-urls={}", peer.peer_url()),
+                format!("--initial-cluster={initial}"),
+                format!("--initial-cluster-state={state}"),
+            ],
+        ),
         mounts: ["/etc/kubernetes/pki/etcd", "/var/lib/etcd"]
             .map(str::to_owned)
             .into(),
@@ -82,7 +96,7 @@ pub(super) fn control_plane_manifests(
             };
             let manifest = Manifest {
                 image: image(settings, name),
-                flags,
+                flags: with_timers(settings, name, flags),
                 mounts: BTreeSet::new(),
                 files: BTreeMap::new(),
                 proxies: settings.proxies(peer),

@@ -188,3 +188,25 @@ impl Effect for state::SpaceAlarmsDisarmed {
         Ok(())
     }
 }
+
+impl Effect for state::Tuned {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let machine = world.machine_mut(node);
+        for (pod, manifest) in &mut machine.disk.manifests {
+            if !self.flags.hold_for(pod, manifest) {
+                for (name, value) in self.flags.of(pod) {
+                    let flag = format!("--{name}=");
+                    manifest.flags.retain(|old| !old.starts_with(&flag));
+                    manifest.flags.push(flag + value);
+                }
+                machine.memory.pods.remove(pod.as_str());
+                machine.disk.maintenance.restarts_pods = true;
+            }
+        }
+        world
+            .api_ready(node)
+            .ok_or_else(|| not_yet("etcd has not restarted"))?;
+        world.machine_mut(node).disk.maintenance.restarts_pods = false;
+        Ok(())
+    }
+}

@@ -203,6 +203,7 @@ impl World {
             db_bytes: hardware.db_bytes,
             db_in_use_bytes: hardware.db_bytes / 2,
             db_quota_bytes: 2 << 30,
+            round_trip_ms: Some(1),
             fsync_p99_ms: Seen::now(hardware.fsync_p99_ms),
             active_peers: if cluster.leader == Some(member) {
                 let others = self.participants(id).into_iter();

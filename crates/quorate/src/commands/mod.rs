@@ -39,6 +39,7 @@ pub mod schema;
 pub mod status;
 mod take;
 pub mod trust;
+pub mod tune;
 pub mod upgrade;
 mod verb;
 pub mod version;

@@ -100,8 +100,9 @@ fn words(resolved: &Value) -> Vec<(String, String)> {
             let name = match word["const"].as_str() {
                 Some(name) => name.to_owned(),
                 None => {
-                    let key = word["properties"].as_object()?.keys().next()?;
-                    format!("{{ {key}: … }}")
+                    let keys = word["properties"].as_object()?.keys();
+                    let keys: Vec<String> = keys.map(|key| format!("{key}: …")).collect();
+                    format!("{{ {} }}", keys.join(", "))
                 }
             };
             Some((name, meaning.replace('\n', " ")))

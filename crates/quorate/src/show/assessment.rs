@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use quorate_base::escape;
 use quorate_plan::{
-    Intent, Missing, NodeName, Observation, Quorum,
+    Goal, Intent, Missing, NodeName, Observation, Quorum, Spec,
     assessment::{Assessment, Health},
     observation::EtcdView,
     spec::{BalancerSpec, Role},
+    timers::EtcdTimers,
     version::Version,
 };
 use serde::Serialize;
@@ -95,6 +96,7 @@ pub fn verdict(
     if let (Some(voters), Some(healthy)) = (assessment.voters, assessment.healthy_voters) {
         out += &format!("  etcd: {}, {healthy} healthy\n", counted(voters, "voter"));
     }
+    out += &timers(&intent.spec, seen);
     let because = match assessment.weakest_role() {
         Some(role) => format!(": {role}"),
         None => String::new(),
@@ -147,6 +149,35 @@ pub fn verdict(
         );
     }
     out
+}
+
+/// etcd's timers, unless they were left at their defaults, and whether `tune` has anything to do.
+fn timers(spec: &Spec, seen: &Observation) -> String {
+    let manifests = || {
+        spec.control_plane
+            .keys()
+            .filter_map(|node| seen.host(node).ok()?.manifests.get().ok())
+    };
+    let current: BTreeSet<EtcdTimers> = manifests()
+        .filter_map(|of_node| of_node.get("etcd"))
+        .map(EtcdTimers::of)
+        .collect();
+    if current.is_empty() || (spec.timers.is_empty() && current.iter().eq([&EtcdTimers::DEFAULT])) {
+        return String::new();
+    }
+    let current: Vec<String> = current.iter().map(EtcdTimers::to_string).collect();
+    let advice = match Goal::tune(spec, seen) {
+        Ok(Goal::Tune { flags })
+            if manifests()
+                .flatten()
+                .all(|(pod, manifest)| flags.hold_for(pod, manifest)) =>
+        {
+            ""
+        }
+        Ok(_) => "\n  the cluster file asks for other timers: `quorate tune` applies them",
+        Err(_) => "; `auto` has no measurement of all members yet",
+    };
+    format!("  etcd timers: {}{advice}\n", current.join(" and "))
 }
 
 /// The versions of the API servers that respond.

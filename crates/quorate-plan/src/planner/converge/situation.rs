@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    Intent, NodeName, Observation, Refusal, Spec,
+    Goal, Intent, NodeName, Observation, Refusal, Spec,
     adopted::Adopted,
     guard::EARLIER_VOLUME,
     kubeadm::ClusterSettings,
@@ -99,6 +99,7 @@ pub(in crate::planner) fn foreign(seen: &Observation, node: &NodeName) -> bool {
 
 pub(in crate::planner) fn settings(
     intent: &Intent,
+    seen: &Observation,
     kind: MachineKind,
     adopted: Option<Adopted>,
 ) -> ClusterSettings {
@@ -120,7 +121,18 @@ pub(in crate::planner) fn settings(
     if let Some(adopted) = &adopted {
         sans.extend(adopted.sans());
     }
+    // New nodes get the timers of the existing ones. Only `tune` changes those.
+    let mut timers = spec.timers.flags();
+    if let Goal::Restore { backup, .. } = &intent.goal {
+        timers.inherit(&backup.manifests);
+    } else {
+        let nodes = spec.control_plane.keys().chain(intent.retired.keys()).rev();
+        for manifests in nodes.filter_map(|node| seen.host(node).ok()?.manifests.get().ok()) {
+            timers.inherit(manifests);
+        }
+    }
     ClusterSettings {
+        timers,
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),
         endpoint: spec.endpoint.clone(),

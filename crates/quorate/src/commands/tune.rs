@@ -1,0 +1,63 @@
+//! `quorate tune`: applies the timers of the cluster file to a running cluster.
+
+use clap::Args;
+use quorate_base::escape;
+use quorate_exec::observe;
+use quorate_plan::{Goal, Intent};
+
+use super::verb;
+use crate::{
+    console::Console,
+    exit::Exit,
+    failure::Failure,
+    reach::{Reach, wanted},
+};
+
+/// Set how fast a failed leader is replaced, one control-plane node at a time.
+///
+/// Applies `etcd.timers` and `controlPlane.leaderLeaseSeconds` of the cluster file, and restarts the components whose timers change. Shows the plan
+/// and asks once.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:\n  quorate tune -f demo.yaml")]
+pub struct Arguments {
+    #[command(flatten)]
+    verb: verb::VerbArguments,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// If it was refused or not completed, or the cluster is not healthy afterwards.
+pub async fn run(
+    Arguments { verb }: &Arguments,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    verb.check("tune", console)?;
+    let cluster = reach.cluster_file(&verb.file.file, console)?;
+    let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
+    if intent.spec.timers.is_empty() {
+        return Err(Failure::usage("the cluster file sets no timers")
+            .hint("add `etcd: { timers: auto }` to it"));
+    }
+    let world = reach.world(&cluster, &intent).await?;
+    let goal = Goal::tune(&intent.spec, &observe(&world, &intent).await).map_err(|missing| {
+        Failure::new(
+            Exit::Unseen,
+            format!(
+                "cannot derive etcd's timers: {}",
+                escape::text(&missing.to_string())
+            ),
+        )
+        .hint("run the command again when all etcd members have run for five minutes")
+    })?;
+    verb::run(
+        verb,
+        &cluster,
+        &Intent { goal, ..intent },
+        &world,
+        console,
+        reach,
+    )
+    .await
+}
