@@ -160,8 +160,9 @@ impl World {
     /// Hosts whose etcd runs as a member of that cluster, with their members.
     pub fn participants(&self, cluster: ClusterId) -> Vec<(NodeName, MemberId)> {
         self.machines
-            .keys()
-            .filter_map(|node| {
+            .iter()
+            .filter(|(_, machine)| machine.disk.etcd.is_some())
+            .filter_map(|(node, _)| {
                 let (in_cluster, member) = self.participant(node)?;
                 (in_cluster == cluster).then(|| (node.clone(), member))
             })
