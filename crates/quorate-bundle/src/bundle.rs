@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
@@ -190,21 +189,16 @@ impl Bundle {
     /// # Errors
     /// If the bundle has none, the file cannot be read, or `pods` is not an IPv4 network.
     pub fn flannel_objects(&self, pods: &str) -> Result<String, BundleError> {
-        let network = pods.split_once('/').and_then(|(address, bits)| {
-            Some((
-                address.parse::<Ipv4Addr>().ok()?,
-                bits.parse::<u8>().ok().filter(|bits| *bits <= 32)?,
-            ))
-        });
-        let (address, bits) =
-            network.ok_or_else(|| BundleError::PodNetwork(pods.chars().take(40).collect()))?;
+        let network: ipnet::Ipv4Net = pods
+            .parse()
+            .map_err(|_| BundleError::PodNetwork(pods.chars().take(40).collect()))?;
         let wanted = path("manifests", FLANNEL_OBJECTS);
         if !self.manifest.files.iter().any(|file| file.path == wanted) {
             return Err(BundleError::NoFlannel(self.dir.clone()));
         }
         let path = wanted.under(&self.dir);
         let text = fs::read_to_string(&path).map_err(|err| BundleError::Read { path, err })?;
-        Ok(text.replace(POD_NETWORK, &format!("{address}/{bits}")))
+        Ok(text.replace(POD_NETWORK, &network.to_string()))
     }
 
     /// Returns the files that a complete bundle has and this one lacks. A bundle is complete if it has everything for hosts without any Kubernetes

@@ -29,7 +29,7 @@ impl Sha256 {
 
 impl fmt::Display for Sha256 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        data_encoding::HEXLOWER.encode_write(&self.0, f)
     }
 }
 
@@ -42,18 +42,13 @@ impl fmt::Debug for Sha256 {
 impl FromStr for Sha256 {
     type Err = DigestError;
     fn from_str(text: &str) -> Result<Self, DigestError> {
-        let wrong = || DigestError(text.chars().count());
-        let digits = text.as_bytes();
-        if digits.len() != 64 {
-            return Err(wrong());
-        }
-        let mut out = [0; 32];
-        for (byte, pair) in out.iter_mut().zip(digits.chunks_exact(2)) {
-            let high = char::from(pair[0]).to_digit(16).ok_or_else(wrong)?;
-            let low = char::from(pair[1]).to_digit(16).ok_or_else(wrong)?;
-            *byte = (high << 4 | low) as u8;
-        }
-        Ok(Self(out))
+        let bytes = data_encoding::HEXLOWER_PERMISSIVE
+            .decode(text.as_bytes())
+            .unwrap_or_default();
+        bytes
+            .try_into()
+            .map(Self)
+            .map_err(|_| DigestError(text.chars().count()))
     }
 }
 

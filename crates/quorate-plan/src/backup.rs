@@ -40,11 +40,3 @@ pub struct BackupDescription {
     /// The backup schedule of the node.
     pub schedule: Option<BackupSchedule>,
 }
-
-/// The major and minor version in the tag of an image, such as `etcd:3.6.6-0` or `kube-apiserver:v1.35.4`. `None`: the tag contains none.
-pub fn minor_version(image: &str) -> Option<(u32, u32)> {
-    let tagged = image.split('@').next()?;
-    let (_, tag) = tagged.rsplit_once(':')?;
-    let mut numbers = tag.trim_start_matches('v').split('.');
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-}

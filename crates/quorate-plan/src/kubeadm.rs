@@ -17,6 +17,7 @@ use crate::{
     address::EndpointName,
     adopted::Adopted,
     cgroup::Cgroup,
+    image::Image,
     observation::{Kubelet, MachineKind},
     proxies,
     spec::Packages,
@@ -75,14 +76,6 @@ pub struct ClusterSettings {
 /// The line in kube-proxy's configuration that selects its mode. A cluster with another mode keeps it.
 pub const PROXY_MODE: &str = "mode: iptables";
 
-/// Splits an image reference into repository and tag. The tag is empty if there is none.
-fn split_image(reference: &str) -> (&str, &str) {
-    match reference.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => (repository, tag),
-        _ => (reference, ""),
-    }
-}
-
 impl ClusterSettings {
     /// The value that a host records as [`crate::observation::Rehearsal::settings`] after it rendered manifests from these settings.
     pub fn digest(&self) -> String {
@@ -95,10 +88,7 @@ impl ClusterSettings {
 
     /// The image repository of the control-plane components, which they all have in common.
     fn image_repository(&self) -> &str {
-        split_image(self.image("kube-apiserver"))
-            .0
-            .rsplit_once('/')
-            .map_or("", |(repository, _)| repository)
+        Image::of(self.image("kube-apiserver")).repository
     }
 
     /// The image that kubeadm writes into the manifest of a control-plane component. `None`: the bundle has no image with that name.
@@ -113,11 +103,12 @@ impl ClusterSettings {
     }
 
     fn imaged(&self, out: &mut String, indent: &str, role: &str) {
-        let (repository, tag) = split_image(self.image(role));
-        let parent = repository.rsplit_once('/').map_or("", |(parent, _)| parent);
+        let Image {
+            repository, tag, ..
+        } = Image::of(self.image(role));
         writeln!(
             out,
-            "{indent}imageRepository: {parent}\n{indent}imageTag: \"{tag}\""
+            "{indent}imageRepository: {repository}\n{indent}imageTag: \"{tag}\""
         )
         .expect("a String takes everything");
     }
@@ -307,26 +298,17 @@ fn argument(out: &mut String, name: &str, value: &str) {
 
 /// The tenth address of a service network, which kubeadm uses for cluster DNS.
 pub fn dns_address(services: &str) -> Option<IpAddr> {
-    let (base, length) = services.split_once('/')?;
-    let (base, length) = (
-        base.parse::<std::net::Ipv4Addr>().ok()?,
-        length.parse::<u32>().ok()?,
-    );
-    (length <= 28).then(|| IpAddr::V4((u32::from(base) + 10).into()))
+    services
+        .parse::<ipnet::Ipv4Net>()
+        .ok()?
+        .hosts()
+        .nth(9)
+        .map(IpAddr::V4)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn images_with_and_without_ports() {
-        assert_eq!(
-            split_image("quorate.local/etcd:3.6.16-0"),
-            ("quorate.local/etcd", "3.6.16-0")
-        );
-        assert_eq!(split_image("mirror:5000/etcd"), ("mirror:5000/etcd", ""));
-    }
 
     fn adopted(arguments: &[(&str, &str)], proxies: &[(&str, &str)]) -> ClusterSettings {
         let map = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {

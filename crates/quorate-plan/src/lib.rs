@@ -23,6 +23,7 @@ mod digest;
 pub mod event;
 pub mod guard;
 pub mod health;
+pub mod image;
 pub mod inheritance;
 pub mod intent;
 pub mod interruption;

@@ -1,7 +1,7 @@
 //! Environment variables that configure which HTTP proxy a program uses, and for which hosts it uses none: `HTTPS_PROXY`, `NO_PROXY`. Start at
 //! [`is_direct`].
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 /// All of these variables that Go programs read. kubeadm passes its own ones on to static pods.
 pub const NAMES: [&str; 6] = [
@@ -28,8 +28,9 @@ pub fn is_direct(no_proxy: &str, host: &str) -> bool {
             return true;
         }
         match address {
-            Some(IpAddr::V4(address)) => is_in(address, &entry),
-            Some(IpAddr::V6(_)) => false,
+            Some(address) => entry
+                .parse()
+                .is_ok_and(|network: ipnet::IpNet| network.contains(&address)),
             None => {
                 let domain = entry.trim_start_matches("*.").trim_start_matches('.');
                 let below = host.strip_suffix(domain);
@@ -37,17 +38,6 @@ pub fn is_direct(no_proxy: &str, host: &str) -> bool {
             }
         }
     })
-}
-
-fn is_in(address: Ipv4Addr, network: &str) -> bool {
-    let Some((base, length)) = network.split_once('/') else {
-        return false;
-    };
-    let (Ok(base), Ok(length)) = (base.parse::<Ipv4Addr>(), length.parse::<u32>()) else {
-        return false;
-    };
-    let differing = u32::from(address) ^ u32::from(base);
-    length <= 32 && differing.checked_shr(32 - length).unwrap_or(0) == 0
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ impl Version {
 
     /// The version in the tag of an image.
     pub fn of_image(image: &str) -> Option<Self> {
-        Self::parse(image.split('@').next()?.rsplit_once(':')?.1)
+        Self::parse(crate::image::Image::of(image).tag)
     }
 
     /// The minor version.

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_plan::{backup::minor_version, observation::Manifest};
+use quorate_plan::{image::minor_version, observation::Manifest};
 use tokio::time::sleep;
 
 use super::{NEWS_AFTER, NEWS_EVERY, Work};

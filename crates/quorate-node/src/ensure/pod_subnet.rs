@@ -1,7 +1,7 @@
 //! A node that joined after a backup registers again after its restore, and may get another pod subnet. Flannel's bridge keeps the old one, so that
 //! no pod starts. Start at [`follow`].
 
-use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{TOOL_WITHIN, Work, own_node};
 use crate::{command::Command, containers, durable, error::ActionError};
@@ -62,7 +62,10 @@ pub(super) async fn follow(work: &Work<'_>) -> Result<(), ActionError> {
 
 /// The bridge's address in a subnet, as `ip` prints it.
 fn gateway(subnet: &str) -> Option<String> {
-    let (base, length) = subnet.split_once('/')?;
-    let first = base.parse::<Ipv4Addr>().ok()?.to_bits().checked_add(1)?;
-    Some(format!("{}/{length}", Ipv4Addr::from(first)))
+    let subnet: ipnet::Ipv4Net = subnet.parse().ok()?;
+    Some(format!(
+        "{}/{}",
+        subnet.hosts().next()?,
+        subnet.prefix_len()
+    ))
 }

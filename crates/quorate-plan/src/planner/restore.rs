@@ -13,9 +13,10 @@ use super::{
 };
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
-    backup::{BackupDescription, minor_version},
+    backup::BackupDescription,
     change::Change,
     guard::restore::{continuable, has_control_plane, unconfirmed},
+    image::minor_version,
     rehearsal,
     restore::{Restore, RestorePhase},
     seen::Missing,

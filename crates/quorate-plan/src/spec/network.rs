@@ -2,12 +2,11 @@
 
 use std::{fmt, net::Ipv4Addr};
 
+use ipnet::{IpNet, Ipv4Net};
+
 /// An IPv4 network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Net {
-    base: u32,
-    bits: u32,
-}
+pub(super) struct Net(Ipv4Net);
 
 /// Why a text is not a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,60 +19,44 @@ pub(super) enum NetError {
 
 impl Net {
     pub(super) fn parse(raw: &str) -> Result<Self, NetError> {
-        let (base, bits) = raw.split_once('/').ok_or(NetError::NotANetwork)?;
-        if base.parse::<std::net::Ipv6Addr>().is_ok() {
-            return Err(NetError::Ipv6);
-        }
-        let base: Ipv4Addr = base.parse().map_err(|_| NetError::NotANetwork)?;
-        if bits.is_empty() || bits.len() > 2 || !bits.bytes().all(|b| b.is_ascii_digit()) {
-            return Err(NetError::NotANetwork);
-        }
-        let bits: u32 = bits.parse().map_err(|_| NetError::NotANetwork)?;
-        if bits > 32 {
-            return Err(NetError::NotANetwork);
-        }
-        let net = Self {
-            base: u32::from(base) & mask(bits),
-            bits,
-        };
-        if net.base == u32::from(base) {
-            Ok(net)
-        } else {
-            Err(NetError::HostBits(net))
+        match raw.parse() {
+            Ok(IpNet::V6(_)) => Err(NetError::Ipv6),
+            // Some programs read a leading zero as an octal number.
+            Ok(IpNet::V4(net)) if !raw.starts_with(&format!("{}/", net.addr())) => {
+                Err(NetError::NotANetwork)
+            }
+            Ok(IpNet::V4(net)) if net == net.trunc() => Ok(Self(net)),
+            Ok(IpNet::V4(net)) => Err(NetError::HostBits(Self(net.trunc()))),
+            Err(_) => Err(NetError::NotANetwork),
         }
     }
 
     pub(super) fn bits(self) -> u32 {
-        self.bits
+        self.0.prefix_len().into()
     }
 
     pub(super) fn contains(self, address: Ipv4Addr) -> bool {
-        u32::from(address) & mask(self.bits) == self.base
+        self.0.contains(&address)
     }
 
     pub(super) fn overlaps(self, other: Self) -> bool {
-        let bits = self.bits.min(other.bits);
-        self.base & mask(bits) == other.base & mask(bits)
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 
     /// The address `n` after the first one. The network must be large enough.
     pub(super) fn nth(self, n: u32) -> Ipv4Addr {
-        Ipv4Addr::from(self.base.saturating_add(n))
+        Ipv4Addr::from(self.0.addr().to_bits().saturating_add(n))
     }
 
     /// The distance of `address` from the network's first address.
     pub(super) fn offset(self, address: Ipv4Addr) -> u32 {
-        u32::from(address).wrapping_sub(self.base)
+        u32::from(address).wrapping_sub(self.0.addr().to_bits())
     }
-}
-
-fn mask(bits: u32) -> u32 {
-    u32::MAX.checked_shl(32 - bits).unwrap_or(0)
 }
 
 impl fmt::Display for Net {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", Ipv4Addr::from(self.base), self.bits)
+        self.0.fmt(f)
     }
 }
 

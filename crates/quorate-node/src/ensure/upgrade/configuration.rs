@@ -1,10 +1,11 @@
 //! kubeadm's ClusterConfiguration before and after an upgrade.
 
 use quorate_kube::Client;
+use quorate_plan::image::Image;
 use quorate_plan::inheritance::{self, KUBEADM_GATES, Origin};
 use serde_json::Value;
 
-use super::{Staged, merge, split_image};
+use super::{Staged, merge};
 use crate::{ensure::config_map, error::ActionError};
 
 /// Namespace, ConfigMap and key.
@@ -41,7 +42,9 @@ pub(super) fn at_version(
             && let Some(image) = staged.images.get(role)
             && let Some(Value::Object(fields)) = config.pointer_mut(section)
         {
-            let (repository, _, tag) = split_image(image);
+            let Image {
+                repository, tag, ..
+            } = Image::of(image);
             fields.insert("imageRepository".into(), repository.into());
             if !section.is_empty() {
                 fields.insert("imageTag".into(), tag.into());

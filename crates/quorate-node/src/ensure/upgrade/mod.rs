@@ -13,7 +13,7 @@ mod staged;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
-use quorate_plan::{Permit, state, version::Version};
+use quorate_plan::{Permit, image::Image, state, version::Version};
 use serde::{Deserialize, Serialize};
 
 use super::{Act, TOOL_WITHIN, Work};
@@ -79,17 +79,9 @@ fn new_program(work: &Work<'_>, name: &str) -> String {
         .to_string()
 }
 
-/// Repository, name and tag of an image.
-fn split_image(image: &str) -> (&str, &str, &str) {
-    let tagged = image.split('@').next().unwrap_or(image);
-    let (repository, last) = tagged.rsplit_once('/').unwrap_or(("", tagged));
-    let (name, tag) = last.split_once(':').unwrap_or((last, ""));
-    (repository, name, tag)
-}
-
 /// Whether `new` is a later version of the same component. An owner may run a newer etcd or CoreDNS than kubeadm's, and keeps it.
 fn supersedes(new: &str, old: &str) -> bool {
-    split_image(new).1 == split_image(old).1
+    Image::of(new).name == Image::of(old).name
         && Version::of_image(old).is_some_and(|old| Version::of_image(new) > Some(old))
 }
 

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
-    Permit, Refusal, observation::UpgradeRecord, rehearsal::FILES, state, version::Version,
+    Permit, Refusal, image::Image, observation::UpgradeRecord, rehearsal::FILES, state,
+    version::Version,
 };
 
 use super::{
     Staged,
     checks::{self, Findings},
-    configuration, folder, kubelet, merge, new_program, split_image,
+    configuration, folder, kubelet, merge, new_program,
 };
 use crate::{
     durable,
@@ -144,7 +145,7 @@ async fn wanted_images(
         let listed = kubeadm.run(&["config", "images", "list"]).await?;
         images = listed
             .lines()
-            .map(|image| (split_image(image).1.to_owned(), image.to_owned()))
+            .map(|image| (Image::of(image).name.to_owned(), image.to_owned()))
             .collect();
     }
     let is_control_plane = work.claim.intent.spec.control_plane.contains_key(work.node);
