@@ -4,6 +4,7 @@
 //! Start at [`Http::ask`] for a whole response, or at [`Http::connect`] to read a large one while it arrives.
 
 mod authorities;
+mod proxy;
 
 use std::fmt;
 use std::io;
@@ -17,7 +18,7 @@ use http::header::{CONNECTION, HOST, HeaderValue, USER_AGENT};
 use http::uri::{Scheme, Uri};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper_util::rt::TokioIo;
+use hyper_util::{client::proxy::matcher::Matcher, rt::TokioIo};
 use quorate_base::escape;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,9 +39,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 type DialFn = dyn Fn(String, u16) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> + Send + Sync;
 
-/// Opens a connection to a host and port, below TLS. The default is TCP.
+/// Opens a connection to a host and port, below TLS. The default is TCP, with the environment's proxy.
 #[derive(Clone)]
-pub struct Dial(Arc<DialFn>);
+pub struct Dial {
+    open: Arc<DialFn>,
+    proxies: Arc<Matcher>,
+}
 
 impl fmt::Debug for Dial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,14 +54,18 @@ impl fmt::Debug for Dial {
 
 impl Default for Dial {
     fn default() -> Self {
-        Dial::of(|host, port| {
+        let tcp = Dial::of(|host, port| {
             Box::pin(async move {
                 let tcp = TcpStream::connect((host.as_str(), port)).await?;
                 // Small requests must not wait until the previous packet is acknowledged (Nagle's algorithm).
                 tcp.set_nodelay(true)?;
                 Ok(Box::new(tcp) as Box<dyn Stream>)
             })
-        })
+        });
+        Dial {
+            proxies: Matcher::from_env().into(),
+            ..tcp
+        }
     }
 }
 
@@ -69,7 +77,10 @@ impl Dial {
         + Sync
         + 'static,
     ) -> Dial {
-        Dial(Arc::new(open))
+        Dial {
+            open: Arc::new(open),
+            proxies: Matcher::builder().build().into(),
+        }
     }
 }
 
@@ -292,13 +303,7 @@ impl Http {
     ) -> Result<Connection, HttpError> {
         let peer = server(uri);
         let https = uri.scheme() == Some(&Scheme::HTTPS);
-        let name = uri.host().unwrap_or_default();
-        let name = name
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_owned();
-        let port = uri.port_u16().unwrap_or(if https { 443 } else { 80 });
-        let stream = tokio::time::timeout(within, (self.dial.0)(name.clone(), port));
+        let stream = tokio::time::timeout(within, self.dial.reach(uri));
         let stream = stream
             .await
             .unwrap_or_else(|_| {
@@ -318,7 +323,8 @@ impl Http {
             .tls
             .get_or_try_init(|| async { self.authorities.connector().map(Tls) })
             .await?;
-        let name = ServerName::try_from(name).map_err(|_| HttpError::Url { url: peer.clone() })?;
+        let name = ServerName::try_from(proxy::name(uri).to_owned())
+            .map_err(|_| HttpError::Url { url: peer.clone() })?;
         let stream = connector.connect(name, stream).await;
         let stream = stream.map_err(|source| HttpError::Tls {
             peer: peer.clone(),
