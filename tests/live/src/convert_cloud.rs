@@ -449,7 +449,6 @@ fn only_an_open_port(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> 
     let hung = MASTERS[1];
     hosts.run(hung, "pkill -STOP -x kube-apiserver")?;
     let status = stage.quorate(&["status", "-f", file])?;
-    hosts.run(hung, "pkill -CONT -x kube-apiserver")?;
     let words = said(&status);
     stage.check_eq(
         "`quorate status` names the API server that accepts connections and does not respond, and the check that a load balancer needs",
@@ -460,6 +459,19 @@ fn only_an_open_port(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> 
         &(Some(10), true),
     );
     stage.say(&tail(&words, 20));
+    let request = format!("curl -sfk -m 3 https://{}:6443/readyz", hosts.address(LB)?);
+    let twelve = format!("for n in $(seq 12); do {request}; done");
+    stage.check(
+        "a request fails while the load balancer only checks the port",
+        !hosts.holds(WORKERS[1], &twelve),
+    );
+    // Without these rules, connections reach the owner's load balancer again, which checks `/readyz` over HTTPS.
     hosts.run(LB, "nft delete table ip plain")?;
+    stage.wait(
+        "with the advised check, twelve requests in a row succeed while that API server still hangs",
+        Duration::from_secs(30),
+        |_| hosts.holds(WORKERS[1], &twelve) && hosts.holds(hung, "ps -o stat= -C kube-apiserver | grep -q T"),
+    );
+    hosts.run(hung, "pkill -CONT -x kube-apiserver")?;
     healthy(stage, file, Duration::from_secs(120))
 }

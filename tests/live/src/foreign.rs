@@ -197,7 +197,7 @@ impl Foreign {
     }
 
     /// Whether all nodes are Ready and all pods run. Flannel's pods may restart once or twice on a new node.
-    fn runs(&self) -> Result<bool> {
+    pub fn runs(&self) -> Result<bool> {
         let names = [&[self.names.master][..], &self.names.workers].concat();
         let nodes = self.on_master("kubectl get nodes --no-headers")?;
         let pods = self.on_master("kubectl get pods -A --no-headers")?;

@@ -4,6 +4,7 @@
 //! its own hosts and removes them, even after a failure, and compares this machine before and after.
 
 mod adopted;
+mod advice;
 mod ansible;
 mod ansible_convert;
 mod ansible_packages;
@@ -289,6 +290,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "cloud machines: everything that adopt names and its fix; a large etcd over a slow link; the run resumes the next day",
         run: convert_cloud::run,
+    },
+    Case {
+        name: "advice",
+        full: true,
+        budget_s: 660,
+        kubernetes: None,
+        about: "seven problems of an existing cluster, each fixed with the commands and values that adopt prints",
+        run: advice::run,
     },
     Case {
         name: "convert-away",
