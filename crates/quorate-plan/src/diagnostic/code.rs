@@ -253,12 +253,12 @@ make it an alias (CNAME) of the load balancer's.
 An ALB does not work as the endpoint: it terminates TLS, and the API server authenticates clients by their certificates. It must be a Network Load Balancer
 with a TCP listener.";
     OneBalancer = "Q0502", "fewer than two load balancers", "\
-With one load balancer, its loss is the loss of the endpoint: running pods continue, but no client reaches the API until it is back. `status`
+If the only load balancer fails, the endpoint is unavailable: running pods continue, but no client reaches the API until it is back. `status`
 shows `survives the loss of the load balancer: no`. On one machine, for tests, that is usually fine.";
     HostsFileUnused = "Q0503", "managed hosts file for an address", "\
 `hostsFile: managed` writes the endpoint's name into /etc/hosts. The endpoint here is an address, which needs no name, so nothing is written.";
     OneMaster = "Q0504", "a single control-plane node", "\
-With one control-plane node the cluster survives the loss of none, and its etcd data is on one disk. More can be added at any time: the endpoint
+With one control-plane node the cluster has no fault tolerance, and its etcd data is on one disk. More can be added at any time: the endpoint
 is a name from the beginning, so nothing else has to change.";
     OneZone = "Q0505", "all control-plane nodes in one zone", "\
 Every control-plane node has the same `zone`. If that zone fails, the cluster fails, however many nodes it has. Spread them over three zones.";

@@ -270,7 +270,7 @@ fn keys_of_provider(
                         findings,
                         span.clone(),
                         key,
-                        "local hosts are reached as root with a key made for them",
+                        "quorate logs in to local hosts as root with a generated key",
                     );
                 }
             }
@@ -292,7 +292,7 @@ fn keys_of_provider(
             findings,
             directory.span.clone(),
             "directory",
-            "only hosts that Terraform made are read from a configuration",
+            "only provider `terraform` reads hosts from a configuration",
         ),
         (Some(ProviderKind::Terraform) | None, _) | (_, None) => {}
     }
@@ -306,7 +306,7 @@ fn voter_count(findings: &mut Findings<'_>, voters: u64, span: raw::Span) {
                 .report(
                     Code::OneMaster,
                     span,
-                    "one control-plane node survives the loss of none",
+                    "a single control-plane node has no fault tolerance",
                 )
                 .label = "3 survive the loss of one".into();
             return;
@@ -317,7 +317,7 @@ fn voter_count(findings: &mut Findings<'_>, voters: u64, span: raw::Span) {
             "expected 1, 3, 5 or 7".to_owned(),
         ),
         2 => (
-            "2 control-plane nodes survive the loss of none, and either of them can fail"
+            "2 control-plane nodes have no fault tolerance: etcd needs both for a quorum"
                 .to_owned(),
             "expected 1 or 3".to_owned(),
         ),

@@ -64,7 +64,7 @@ pub(super) fn device(findings: &mut Findings<'_>, written: &At<String>) -> Optio
     );
     found.label = "expected a path below /dev".into();
     found.help.push(
-        "`ls -l /dev/disk/by-id` on the host shows names that stay the same over boots".into(),
+        "`ls -l /dev/disk/by-id` on the host shows names that are stable across reboots".into(),
     );
     None
 }

@@ -183,9 +183,9 @@ pub(super) fn balancers(
                     .report(
                         Code::OneBalancer,
                         span,
-                        "there is one load balancer: its loss is the loss of the endpoint",
+                        "there is one load balancer: if it fails, the endpoint is unavailable",
                     )
-                    .label = "two would survive it".into();
+                    .label = "two would tolerate one failure".into();
             }
             Some(Balancers::Quorate { hosts })
         }
@@ -237,7 +237,7 @@ fn shared(
         );
         found.label = "`address` belongs here".into();
         found.help.push(
-            "a free one in the network of the control-plane nodes: `address: 10.0.0.9`".into(),
+            "set an unused address in the control-plane nodes' network: `address: 10.0.0.9`".into(),
         );
         return None;
     };
@@ -274,7 +274,7 @@ pub(super) fn is_free(
             .report(
                 Code::SharedAddress,
                 shared.span.clone(),
-                format!("the shared address is that of `{}`", host.name),
+                format!("the shared address is already used by `{}`", host.name),
             )
             .label = format!("{address}: expected a free one");
     }
@@ -336,7 +336,7 @@ pub(super) fn endpoint(
             let found = findings.report(Code::MissingKey, span.clone(), "endpoint has no `host`");
             found.label = "`endpoint.host` belongs here".into();
             found.help.push(
-                "give a DNS name that you own: it stays for as long as the cluster lives".into(),
+                "set a DNS name that you own: it is used for the lifetime of the cluster".into(),
             );
             return None;
         }
@@ -414,7 +414,7 @@ fn led_by_records_alone(
             .report(
                 Code::RecordsNeedAName,
                 written.span.clone(),
-                format!("`dns` is a name with a record for every control-plane node, and {address} is no name"),
+                format!("`dns` is a name with a record for every control-plane node, and {address} is not a DNS name"),
             )
             .label = "expected a name such as api.example.org".into();
     }
@@ -424,7 +424,7 @@ fn led_by_records_alone(
                 Code::RecordsNeedAName,
                 written.span.clone(),
                 format!(
-                    "with `dns` clients come to the apiservers themselves, which listen on {PORT}"
+                    "with `dns` clients connect directly to the API servers, which listen on {PORT}"
                 ),
             )
             .label = format!("expected {PORT}");
@@ -456,17 +456,17 @@ fn host_of(findings: &mut Findings<'_>, written: &At<String>) -> Option<String> 
     if raw == "localhost" {
         found
             .notes
-            .push("`localhost` is another machine on every host".into());
+            .push("`localhost` refers to a different machine on every host".into());
     } else if raw.contains("://") {
         found.help.push("write it without the scheme".into());
     } else if let Some((host, port)) = raw.rsplit_once(':')
         && port.parse::<u16>().is_ok()
     {
         found.help.push(format!(
-            "the port has a key of its own: `{{ host: {host}, port: {port} }}`"
+            "the port has a separate key: `{{ host: {host}, port: {port} }}`"
         ));
     } else if dns_name(&raw.to_ascii_lowercase()) {
-        found.help.push("write it in small letters".into());
+        found.help.push("write it in lower case".into());
     } else if raw.starts_with("*.") {
         found
             .notes
@@ -512,7 +512,7 @@ fn judge(
             span(),
             format!("the endpoint is one control-plane node, `{}`", master.name),
         );
-        found.label = "its loss would be the loss of the API".into();
+        found.label = "if it fails, the API is unavailable".into();
         found
             .help
             .push("use a DNS name that you own, or a load balancer's address".into());

@@ -133,7 +133,7 @@ impl Ways<'_> {
                         span.clone(),
                         format!("{} has neither `count` nor `hosts`", group.key),
                     )
-                    .label = "how many, or which?".into();
+                    .label = "expected `count` or `hosts`".into();
                 Vec::new()
             }
             (Some(count), None) => self.counted(findings, group, count),
@@ -161,7 +161,7 @@ impl Ways<'_> {
             let found = findings.report(
                 Code::CountNeedsLocal,
                 count.span.clone(),
-                "`count` makes hosts, and only provider `local` makes any",
+                "`count` creates hosts, which requires provider `local`",
             );
             found.label = "which ones?".into();
             found
@@ -221,7 +221,7 @@ impl Ways<'_> {
                         .report(
                             Code::MissingAddress,
                             span.clone(),
-                            "a host that you have needs its address",
+                            "an existing host needs an address",
                         )
                         .label = "no `address` here".into();
                     None
@@ -256,7 +256,7 @@ impl Ways<'_> {
                             findings,
                             span.clone(),
                             key,
-                            "local hosts are reached as root with a key made for them",
+                            "quorate logs in to local hosts as root with a generated key",
                         );
                     }
                 }
@@ -286,10 +286,10 @@ impl Ways<'_> {
         let name: NodeName = parsed(findings, written)?;
         let why = match self.kind {
             Some(ProviderKind::Local) if name.as_str() == OUTSIDE => {
-                "`outside` means everything that is no local host".to_owned()
+                "`outside` is reserved for everything except the local hosts".to_owned()
             }
             Some(ProviderKind::Local) if name.as_str().len() > HOST_NAME_LENGTH_MAX => format!(
-                "a local host's name is its machine's: expected at most {HOST_NAME_LENGTH_MAX} characters, seen {}",
+                "a local host's name is also its machine name: expected at most {HOST_NAME_LENGTH_MAX} characters, seen {}",
                 name.as_str().len()
             ),
             Some(_) | None => return Some(name),
@@ -310,7 +310,7 @@ impl Ways<'_> {
         let why = match self.kind {
             Some(ProviderKind::Local) => "local hosts have one disk",
             Some(ProviderKind::Ssh | ProviderKind::Terraform) | None if group != Group::MASTERS => {
-                "etcd runs on control-plane nodes alone"
+                "etcd runs only on control-plane nodes"
             }
             Some(ProviderKind::Ssh | ProviderKind::Terraform) | None => {
                 return device::device(findings, written);
@@ -337,7 +337,7 @@ impl Ways<'_> {
         }
         let why = match subnet.offset(address) {
             0 => "the network's own",
-            1 => "this machine's, on the bridge",
+            1 => "this machine's address on the bridge",
             255 => "the broadcast address",
             _ => return Some(address),
         };
@@ -414,7 +414,7 @@ pub(super) fn parsed<N: FromStr<Err = NameError>>(
     let dashed = written.value.to_ascii_lowercase().replace(['_', ' '], "-");
     let near = [dashed.clone(), dashed.replace('.', "-")];
     if let Some(near) = near.iter().find(|near| near.parse::<N>().is_ok()) {
-        found.help.push(format!("`{near}` would be one"));
+        found.help.push(format!("`{near}` is a valid name"));
     }
     None
 }
@@ -462,13 +462,11 @@ pub(super) fn ipv4(findings: &mut Findings<'_>, written: &At<String>) -> Option<
         );
         found.label = "expected an address such as 10.0.1.11".into();
         if written.value.contains('/') {
-            found
-                .help
-                .push("write it without the network's bits".into());
+            found.help.push("write it without the prefix length".into());
         } else if written.value.contains(':') {
             found
                 .help
-                .push("the SSH port has a key of its own: `port`".into());
+                .push("the SSH port has a separate key: `port`".into());
         }
         return None;
     };
@@ -511,7 +509,7 @@ pub(super) fn unique(findings: &mut Findings<'_>, everyone: &[&Found]) {
                 (
                     Code::BalancerOnMaster,
                     format!(
-                        "the load balancer `{}` and `{}` are one host",
+                        "the load balancer `{}` and `{}` are the same host",
                         first.name, host.name
                     ),
                 )
@@ -519,7 +517,7 @@ pub(super) fn unique(findings: &mut Findings<'_>, everyone: &[&Found]) {
                 (
                     Code::DuplicateAddress,
                     format!(
-                        "`{}` and `{}` have one address, {}",
+                        "`{}` and `{}` have the same address, {}",
                         first.name, host.name, host.address
                     ),
                 )

@@ -76,11 +76,11 @@ pub(super) fn fill(
         let found = findings.report(
             Code::OtherCluster,
             name.span.clone(),
-            format!("Terraform made the cluster `{other}`"),
+            format!("Terraform created the cluster `{other}`"),
         );
         found.label = "expected the same name".into();
     }
-    let why = "Terraform says which hosts there are";
+    let why = "Terraform's output defines the hosts";
     let at = |value: String| {
         Some(At {
             value,
@@ -111,7 +111,7 @@ pub(super) fn fill(
     workers.hosts = list(inventory.workers);
     workers.span = place.clone();
 
-    let why = "Terraform says what the endpoint is";
+    let why = "Terraform's output defines the endpoint";
     without(findings, &mut endpoint.host, "host", why);
     without(findings, &mut endpoint.port, "port", why);
     endpoint.host = at(inventory.host);

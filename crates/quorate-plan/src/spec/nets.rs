@@ -111,7 +111,7 @@ pub(super) fn subnet(
                     subnet.net.bits()
                 ),
             )
-            .label = "expected 24 leading bits".into();
+            .label = "expected prefix length 24".into();
         return None;
     }
     Some(subnet)
@@ -186,7 +186,7 @@ fn size(findings: &mut Findings<'_>, name: &str, net: &Placed, expected: &str) {
             Code::NetworkSize,
             net.span.clone(),
             format!(
-                "the network of {name} has an unfit size: {} leading bits",
+                "the network of {name} has an unsupported prefix length: /{}",
                 net.net.bits()
             ),
         )

@@ -77,7 +77,7 @@ impl Read for At<CniKey> {
                 let words = [("flannel", CniKey::Flannel), ("none", CniKey::None)];
                 let read = word(findings, node, &words);
                 if read.is_none() {
-                    findings.help("a manifest of your own is given as `cni: { manifest: FILE }`");
+                    findings.help("set a custom manifest with `cni: { manifest: FILE }`");
                 }
                 read
             }
@@ -278,7 +278,7 @@ impl Read for At<String> {
                 findings.report(
                     Code::Empty,
                     node.span.clone(),
-                    "expected a text, seen an empty one",
+                    "expected a non-empty string",
                 );
                 None
             }
@@ -413,7 +413,7 @@ impl Read for At<ApiVersion> {
                 Code::WrongApiVersion,
                 given.span,
                 format!(
-                    "this version of quorate reads `quorate/v1`, the file says `{}`",
+                    "this version of quorate reads `quorate/v1`, but the file has `{}`",
                     shown(&given.value)
                 ),
             )
