@@ -100,7 +100,7 @@ pub enum CredentialsError {
     },
     /// The credentials have expired, and there are no others.
     #[error(
-        "the credentials from {origin} have ended\nhint: get new ones, for example with `aws sso login`, and start again"
+        "the credentials from {origin} have expired\nhint: get new ones, for example with `aws sso login`, and start again"
     )]
     Expired {
         /// Their source.

@@ -65,7 +65,7 @@ pub enum AwsError {
         skew: Option<String>,
     },
     /// The service returned success, but not the expected response.
-    #[error("the answer to {call} from {peer} is not what was expected: {why} ({request})\nhint: if {peer} is not AWS, look at AWS_ENDPOINT_URL; if it is, this is a fault of Quorate's",
+    #[error("the answer to {call} from {peer} is not what was expected: {why} ({request})\nhint: if {peer} is not AWS, look at AWS_ENDPOINT_URL; if it is, this is a bug in Quorate",
         request = request_id.as_deref().map_or_else(|| "no request id".to_owned(), |id| format!("request {id}")))]
     Unfit {
         /// The name of the call.

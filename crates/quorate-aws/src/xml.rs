@@ -71,7 +71,7 @@ impl Xml {
                 Event::End(_) => {
                     let element = open
                         .pop()
-                        .ok_or_else(|| wrong("it ends what is not open"))?;
+                        .ok_or_else(|| wrong("a closing tag has no matching opening tag"))?;
                     match open.last_mut() {
                         Some(parent) => parent.children.push(element),
                         None => root = Some(element),
@@ -82,7 +82,7 @@ impl Xml {
                 Event::GeneralRef(reference) => {
                     let written = format!("&{};", &*reference.xml10_content());
                     let meant = quick_xml::escape::unescape(&written)
-                        .map_err(|_| Unfit(format!("`{written}` stands for nothing in XML")))?;
+                        .map_err(|_| Unfit(format!("`{written}` is not a valid XML entity")))?;
                     push(&mut open, &meant)?;
                 }
                 Event::DocType(_) => return Err(wrong("it declares a document type")),
@@ -248,7 +248,7 @@ mod tests {
             fault("<!DOCTYPE a [<!ENTITY x \"y\">]><a>&x;</a>"),
             "it declares a document type"
         );
-        assert_eq!(fault("<a>&x;</a>"), "`&x;` stands for nothing in XML");
+        assert_eq!(fault("<a>&x;</a>"), "`&x;` is not a valid XML entity");
         assert!(fault("<a><b").starts_with("it is not XML"));
         assert_eq!(Xml::parse(b"<a>\xff</a>").unwrap_err().0, "it is not UTF-8");
         let deep = "<a>".repeat(10_000);

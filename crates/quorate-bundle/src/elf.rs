@@ -64,7 +64,7 @@ impl Needs {
                 s.kind == SEGMENT_LOAD && s.address <= strings && strings - s.address < s.size
             })
             .map(|s| s.offset.saturating_add(strings - s.address))
-            .ok_or_else(|| bad("the string table lies in no segment"))?;
+            .ok_or_else(|| bad("the string table is not in any segment"))?;
         for (tag, value) in tags {
             match tag {
                 TAG_NEEDED => needs
@@ -122,7 +122,7 @@ fn text(file: &[u8], at: u64) -> io::Result<String> {
     let rest = usize::try_from(at)
         .ok()
         .and_then(|at| file.get(at..))
-        .ok_or_else(|| bad("a name lies outside the file"))?;
+        .ok_or_else(|| bad("a name is outside the file"))?;
     let end = rest
         .iter()
         .take(4096)

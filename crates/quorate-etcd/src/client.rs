@@ -106,7 +106,7 @@ impl Client {
         let tls = match tls {
             Some(config) => {
                 let name = ServerName::try_from(host.clone())
-                    .map_err(|_| refused("its host is no name a certificate could hold"))?;
+                    .map_err(|_| refused("its host is not a valid TLS server name"))?;
                 Some((tokio_rustls::TlsConnector::from(Arc::new(config)), name))
             }
             None => None,

@@ -148,7 +148,7 @@ pub enum EtcdError {
 fn said(answer: &Option<String>) -> String {
     answer
         .as_ref()
-        .map(|a| format!(" (it says: {a})"))
+        .map(|a| format!(" (message: {a})"))
         .unwrap_or_default()
 }
 

@@ -69,7 +69,7 @@ impl Held {
             return Err(HostError::Failed {
                 node: node.clone(),
                 error: format!(
-                    "it was claimed with token {} and says its highest is {}",
+                    "it was claimed with token {} and reports that its highest is {}",
                     self.claim.fence, fencing.highest
                 ),
             });

@@ -118,7 +118,7 @@ pub enum JournalError {
         known: u32,
     },
     /// The run ID is not a plain file name.
-    #[error("`{run}` is no run's ID: expected 1 to 80 of a-z, 0-9 and `-`")]
+    #[error("`{run}` is not a valid run ID: expected 1 to 80 of a-z, 0-9 and `-`")]
     BadRun {
         /// The given ID, escaped.
         run: String,
@@ -179,9 +179,7 @@ impl Journal<File> {
     /// If the journal cannot be created, or is damaged.
     pub fn open(runs: &Path, run: &str) -> Result<Self, JournalError> {
         let path = path_of(runs, run)?;
-        let directory = path
-            .parent()
-            .expect("a journal lies in its run's directory");
+        let directory = path.parent().expect("a journal is in its run's directory");
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -543,9 +541,9 @@ impl<'a> Reader<'a> {
     }
 
     fn entry(&self, line: &[u8]) -> Result<Entry, String> {
-        let line = str::from_utf8(line).map_err(|_| "it is no text".to_owned())?;
+        let line = str::from_utf8(line).map_err(|_| "it is not valid UTF-8".to_owned())?;
         let entry: Entry = serde_json::from_str(line)
-            .map_err(|error| format!("it is no entry of a journal ({error})"))?;
+            .map_err(|error| format!("it is not a journal entry ({error})"))?;
         if entry.seq != self.seq + 1 {
             return Err(format!(
                 "expected number {}, seen {}: lines are missing",
@@ -559,7 +557,7 @@ impl<'a> Reader<'a> {
         if whole {
             Ok(entry)
         } else {
-            Err("its digest is another than that of what it says".into())
+            Err("its digest does not match its content".into())
         }
     }
 

@@ -320,7 +320,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                     let since = *silent.get_or_insert_with(Instant::now);
                     if since.elapsed() >= silence_max {
                         return Err(Failure::Failed(format!(
-                            "{node} did not answer for {} s: {detail}; whether the action was made there is not known",
+                            "{node} did not answer for {} s: {detail}; the result of the action is unknown",
                             since.elapsed().as_secs()
                         )));
                     }

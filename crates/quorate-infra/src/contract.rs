@@ -205,7 +205,7 @@ impl Contract {
             {
                 let name = escape::value(&node.name, 100);
                 return fault(format!(
-                    "`{}` of {name} is no volume",
+                    "`{}` of {name} is not a volume ID",
                     escape::value(volume, 60)
                 ));
             }
@@ -229,7 +229,7 @@ impl Contract {
             let name = escape::value(name, 100);
             if !id.strip_prefix("i-").is_some_and(is_hexadecimal) {
                 return fault(format!(
-                    "`{}` of {name} is no instance",
+                    "`{}` of {name} is not an instance ID",
                     escape::value(id, 60)
                 ));
             }

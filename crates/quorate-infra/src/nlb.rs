@@ -270,7 +270,7 @@ fn health_check(group: &Group, findings: &mut Vec<Finding>) {
                     "{} {path} on {}, codes {}",
                     check.protocol,
                     check.port,
-                    check.codes.as_deref().unwrap_or("of its own")
+                    check.codes.as_deref().unwrap_or("unspecified")
                 ),
                 false => "nothing is checked".to_owned(),
             },

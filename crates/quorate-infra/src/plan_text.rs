@@ -46,7 +46,7 @@ fn mistaken(value: &Value) -> &'static str {
     if has("@level") || has("@message") {
         "found the log of `terraform plan -json`, which has no attributes"
     } else if has("lineage") || has("serial") {
-        "found a state file, which says what is there and not what would be done"
+        "found a state file, which describes existing resources instead of planned changes"
     } else if has("encrypted_data") {
         "found a file that OpenTofu encrypted"
     } else {

@@ -94,7 +94,7 @@ pub enum PlanError {
         found: String,
     },
     /// Terraform failed to plan, so changes may be missing.
-    #[error("the plan ended with an error: it does not say all that would be done")]
+    #[error("the plan ended with an error: its list of changes is incomplete")]
     Failed,
     /// A part of it is not understood.
     #[error("the plan is not understood at {address}: {why}")]
@@ -167,7 +167,9 @@ impl TerraformPlan {
         // Without a plan, `terraform show -json` writes the state, which also has a format version.
         if value.get("resource_changes").is_none() && value.get("planned_values").is_none() {
             let found = match value.get("values").is_some() {
-                true => "found a state, which says what is there and not what would be done",
+                true => {
+                    "found a state, which describes existing resources instead of planned changes"
+                }
                 false => "found no `resource_changes`",
             };
             return Err(not_one(found.to_owned()));

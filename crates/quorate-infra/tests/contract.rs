@@ -193,7 +193,7 @@ fn what_cannot_be_is_refused() {
         (
             "/masters/0/instance_id",
             json!("i-0 && reboot"),
-            "`i-0 && reboot` of cp-1 is no instance",
+            "`i-0 && reboot` of cp-1 is not an instance ID",
         ),
         (
             "/masters/0/instance_id",

@@ -61,7 +61,7 @@ impl fmt::Display for TlsReason {
             TlsReason::NotYetValid => "its certificate is not valid yet",
             TlsReason::Alert => "it refused the handshake",
             TlsReason::NotTls => "it does not speak TLS",
-            TlsReason::Ended => "it ended the connection within the handshake",
+            TlsReason::Ended => "it closed the connection during the handshake",
             TlsReason::Other => "the handshake failed",
         })
     }

@@ -38,7 +38,7 @@ pub enum SocketError {
         path: PathBuf,
     },
     /// The system returned an error.
-    #[error("cannot make the admin socket `{}`", path.display())]
+    #[error("cannot create the admin socket `{}`", path.display())]
     Make {
         /// The socket, or its lock file.
         path: PathBuf,

@@ -42,7 +42,7 @@ pub enum StartError {
     #[error("cannot use the configuration")]
     Config(#[source] ConfigError),
     /// The listening address is not available.
-    #[error("cannot listen on {address}; see who does with `ss -ltnp`")]
+    #[error("cannot listen on {address}; `ss -ltnp` shows which process uses the port")]
     Listen {
         /// The address.
         address: SocketAddr,

@@ -53,11 +53,11 @@ pub enum HandoverError {
     #[error("cannot hold a worker still")]
     Freeze(#[source] io::Error),
     /// The memory file could not be written.
-    #[error("cannot write down what is handed over")]
+    #[error("cannot save the state for the socket takeover")]
     Write(#[source] io::Error),
     /// The data of the previous process image is not readable.
     #[error(
-        "cannot read what the former process left; starting afresh would reset its connections"
+        "cannot read the previous process's state; starting without it would reset its connections"
     )]
     Read(#[source] io::Error),
 }
@@ -146,7 +146,7 @@ impl Inherited {
                     Ok(socket)
                 } else {
                     Err(io::Error::other(format!(
-                        "descriptor {number} is no listening socket"
+                        "descriptor {number} is not a listening socket"
                     )))
                 }
             })

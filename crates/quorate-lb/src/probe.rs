@@ -292,7 +292,7 @@ fn heard(pool: &Pool, id: MemberId, answer: Readyz, broken: &mut u32) {
         Readyz::Said(code, body) => {
             *broken = 0;
             pool.note_readyz(id, code, &body);
-            pool.note_error(id, &format!("/readyz says {code}"));
+            pool.note_error(id, &format!("/readyz returned {code}"));
             pool.event(id, Event::NotReady);
         }
         Readyz::Unanswered => {

@@ -366,7 +366,7 @@ impl Worker {
                             .fetch_add(1, Ordering::Relaxed)
                             == 0
                         {
-                            warn!(%err, "cannot accept a client; it waits (said once, `status` counts)");
+                            warn!(%err, "cannot accept a client; it stays queued (logged once, `status` shows the count)");
                         }
                         return self.pause_accepts();
                     }

@@ -121,7 +121,7 @@ pub enum Error {
         what: &'static str,
     },
     /// The address is outside the host addresses of the cluster's subnet.
-    #[error("{address} is no address for a host in {subnet}: expected {} to {}", .subnet.host(2), .subnet.host(254))]
+    #[error("{address} is not a valid host address in {subnet}: expected {} to {}", .subnet.host(2), .subnet.host(254))]
     AddressOutside {
         /// The requested address.
         address: Ipv4Addr,

@@ -103,7 +103,7 @@ fn pinned(name: &HostName, address: Ipv4Addr, public: &str) -> Result<String> {
         (Some(kind), Some(key)) => Ok(format!("{address},{name} {kind} {key}\n")),
         _ => Err(Error::Spec {
             host: name.clone(),
-            problem: "its public host key is not one; destroy it and make it again".to_owned(),
+            problem: "its public host key is invalid; destroy and re-create it".to_owned(),
         }),
     }
 }

@@ -47,7 +47,9 @@ impl<'a> Aside<'a> {
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result.map_err(FileError::new("look at", &from))?,
         };
-        let parent = from.parent().expect("what is moved aside lies in a folder");
+        let parent = from
+            .parent()
+            .expect("an archived path has a parent directory");
         if there.is_dir() && device(&from)? != device(parent)? {
             return self.take_from_mount(&from);
         }
@@ -114,11 +116,11 @@ fn free(wanted: PathBuf) -> PathBuf {
 
 /// Renames a file or folder and syncs both parent folders.
 fn shift(from: &Path, to: &Path) -> Result<Option<PathBuf>, FileError> {
-    let folder = to.parent().expect("it lies in a folder");
+    let folder = to.parent().expect("it has a parent directory");
     durable::private_folder(folder)?;
     rename(from, to)?;
     durable::sync_folder(folder)?;
-    durable::sync_folder(from.parent().expect("it lies in a folder"))?;
+    durable::sync_folder(from.parent().expect("it has a parent directory"))?;
     Ok(Some(to.to_owned()))
 }
 

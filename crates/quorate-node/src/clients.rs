@@ -55,7 +55,7 @@ pub(crate) fn api(
 /// If the kubeconfig is missing or cannot be used.
 pub(crate) fn api_with(kubeconfig: &Path, address: SocketAddr) -> Result<Kube, ActionError> {
     let config = Kubeconfig::load(kubeconfig)?.with_tls_server_name(SERVER_NAME);
-    Kube::new(&config, Some(address)).map_err(ActionError::kube("its client cannot be made"))
+    Kube::new(&config, Some(address)).map_err(ActionError::kube("its client cannot be created"))
 }
 
 /// A client for the server in a kubeconfig of this host, under the name in it.
@@ -90,7 +90,7 @@ pub(crate) async fn through_endpoint(
         )
     })?;
     Kube::new(&config, Some(SocketAddr::new(address, port)))
-        .map_err(ActionError::kube("its client cannot be made"))
+        .map_err(ActionError::kube("its client cannot be created"))
 }
 
 /// An anonymous client for an API server.
@@ -103,7 +103,7 @@ pub(crate) fn anonymous(
     address: SocketAddr,
 ) -> Result<Kube, ActionError> {
     let config = Kubeconfig::new(server, needed(ca)?, quorate_kube::Credentials::None);
-    Kube::new(&config, Some(address)).map_err(ActionError::kube("its client cannot be made"))
+    Kube::new(&config, Some(address)).map_err(ActionError::kube("its client cannot be created"))
 }
 
 /// An anonymous client for an API server of the cluster, whatever names its certificate currently has.
@@ -114,7 +114,7 @@ pub(crate) fn of_any_name(ca: PathBuf, address: SocketAddr) -> Result<Kube, Acti
     let server = format!("https://{address}");
     let config = Kubeconfig::new(&server, needed(ca)?, quorate_kube::Credentials::None);
     Kube::new(&config.with_tls_server_name(SERVER_NAME), Some(address))
-        .map_err(ActionError::kube("its client cannot be made"))
+        .map_err(ActionError::kube("its client cannot be created"))
 }
 
 /// The address of this host's API server according to its manifest. `None`: the manifest is missing or has no address.

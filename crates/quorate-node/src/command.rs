@@ -98,7 +98,7 @@ pub enum CommandError {
         said: String,
     },
     /// The program printed more than the limit.
-    #[error("`{command}` printed more than {kept} bytes, which is too much to be understood")]
+    #[error("`{command}` printed more than {kept} bytes, which exceeds the output limit")]
     Cut {
         /// The program and its arguments.
         command: String,

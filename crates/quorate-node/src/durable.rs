@@ -54,7 +54,9 @@ impl FileError {
 
 /// Replaces `path` by a file with this content and mode. Creates missing parent folders with mode 0755.
 pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), FileError> {
-    let folder = path.parent().expect("a file to write lies in a folder");
+    let folder = path
+        .parent()
+        .expect("a file to write has a parent directory");
     fs::create_dir_all(folder).map_err(FileError::new("make the folder", folder))?;
     file::replace(path, bytes, mode).map_err(FileError::new("write", path))
 }

@@ -331,7 +331,7 @@ pub fn read_backup(opened: impl Read, into: Option<&Path>) -> Result<BackupConte
             let inside = entry.unpack_in(folder).map_err(BackupError::Stream)?;
             if !inside {
                 return Err(BackupError::Senseless(format!(
-                    "`{}` lies outside of it",
+                    "`{}` is outside the archive",
                     shown::line(&path.to_string_lossy())
                 )));
             }

@@ -80,7 +80,7 @@ impl Session {
 
     /// The operator has disconnected, so others may take over. A running action continues.
     pub(crate) fn disconnected(&self) {
-        *self.held.lock().expect("nobody panics with it") = Holding::Over;
+        *self.held.lock().expect("the mutex is not poisoned") = Holding::Over;
     }
 
     /// Handles one call. `progress` gets a line from time to time.
@@ -142,7 +142,7 @@ impl Session {
 
     fn claim(&self, claim: Claim) -> Result<Answer, ActionError> {
         let mark = facts::mark(&self.paths)?;
-        let mut held = self.held.lock().expect("nobody panics with it");
+        let mut held = self.held.lock().expect("the mutex is not poisoned");
         let own = match &*held {
             Holding::Held(held) => Some(held),
             Holding::Not | Holding::Over => None,
@@ -158,7 +158,7 @@ impl Session {
         let fencing = Fences::new(&self.paths).release(fence)?;
         // Delete the tickets of the ended operation that were never used.
         ticket::forget(&self.paths)?;
-        *self.held.lock().expect("nobody panics with it") = Holding::Not;
+        *self.held.lock().expect("the mutex is not poisoned") = Holding::Not;
         Ok(Answer::Claimed(Box::new(fencing)))
     }
 
@@ -185,7 +185,7 @@ impl Session {
                 "take the lock first, as `quorate apply` does",
             ));
         };
-        let mut held = self.held.lock().expect("nobody panics with it");
+        let mut held = self.held.lock().expect("the mutex is not poisoned");
         if matches!(*held, Holding::Not) {
             *held = Holding::Held(fences.hold(fence)?);
         }

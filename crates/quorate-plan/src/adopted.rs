@@ -73,7 +73,7 @@ pub enum AdoptedError {
     #[error("it is longer than {BYTES_MAX} bytes")]
     Long,
     /// It is no YAML, or not a mapping.
-    #[error("it is no YAML mapping")]
+    #[error("it is not a YAML mapping")]
     NoMapping,
     /// Its `apiVersion` or `kind` is not supported.
     #[error("expected {expected}, seen {seen}")]

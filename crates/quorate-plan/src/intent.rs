@@ -339,7 +339,7 @@ impl fmt::Display for Landmark {
 /// The text does not name a place where a conversion can pause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a conversion does not pause there: expected one of backup, certificate, configuration, cluster-info, kube-proxy, kubeconfigs; after the first join two voters are no place to stay"
+    "a conversion does not pause there: expected one of backup, certificate, configuration, cluster-info, kube-proxy, kubeconfigs; after the first join etcd has two voters and no fault tolerance"
 )]
 pub struct LandmarkError;
 

@@ -164,12 +164,15 @@ impl SavedInfra {
     /// Reads a saved plan.
     ///
     /// # Errors
-    /// If it cannot be read or is no saved plan.
+    /// If it cannot be read or is not a saved plan.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let text = text_file::read_up_to(BYTES_MAX, "the plan", path)?;
         let no_plan = |detail: String| {
-            Failure::usage(format!("`{}` is no saved plan: {detail}", path.display()))
-                .hint("use -f for a cluster file; `quorate infra plan --out FILE` saves a plan")
+            Failure::usage(format!(
+                "`{}` is not a saved plan: {detail}",
+                path.display()
+            ))
+            .hint("use -f for a cluster file; `quorate infra plan --out FILE` saves a plan")
         };
         let saved: Self =
             serde_json::from_str(&text).map_err(|error| no_plan(text_file::json_error(&error)))?;

@@ -80,7 +80,7 @@ impl Directories {
             .permissions(fs::Permissions::from_mode(0o700))
             .tempdir_in(&self.state)
             .map_err(|error| {
-                let doing = format!("could not make a directory in `{}`", self.state.display());
+                let doing = format!("could not create a directory in `{}`", self.state.display());
                 Failure::doing(Exit::Unexpected, doing, &error)
             })
     }
@@ -142,7 +142,7 @@ fn make(directory: &Path) -> Result<(), Failure> {
         .mode(0o700)
         .create(directory)
         .map_err(|error| {
-            let doing = format!("could not make the directory `{}`", directory.display());
+            let doing = format!("could not create the directory `{}`", directory.display());
             Failure::doing(Exit::Unexpected, doing, &error)
         })
 }

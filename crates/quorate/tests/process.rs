@@ -397,7 +397,7 @@ fn forbidden() {
     assert_eq!((code, effects), (1, 0), "nothing was done:\n{said}");
     let shown = state.join("clusters/demo").display().to_string();
     assert!(
-        said.contains(&format!("error: could not make the directory `{shown}`")),
+        said.contains(&format!("error: could not create the directory `{shown}`")),
         "{said}"
     );
     assert!(said.contains("Permission denied"), "{said}");

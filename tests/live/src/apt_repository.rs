@@ -197,7 +197,7 @@ impl Package {
         let mut names = Vec::new();
         for (content, to, mode) in &self.files {
             let path = tree.join(to);
-            fs::create_dir_all(path.parent().context("a file lies in a folder")?)?;
+            fs::create_dir_all(path.parent().context("a file has a parent directory")?)?;
             match content {
                 Content::File(from) => {
                     fs::copy(from, &path)

@@ -483,7 +483,7 @@ fn nobody(stage: &mut Stage, file: &File) -> Result<()> {
         stage,
         "a state directory that cannot be made",
         &said(&status),
-        &["could not make the directory", "Permission denied"],
+        &["could not create the directory", "Permission denied"],
     );
     Ok(())
 }

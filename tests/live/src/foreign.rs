@@ -253,7 +253,7 @@ impl Foreign {
             ),
         ] {
             let path = disk.join(path);
-            fs::create_dir_all(path.parent().context("it lies in a folder")?)?;
+            fs::create_dir_all(path.parent().context("it has a parent directory")?)?;
             fs::write(path, text)?;
         }
         self.hosts.power_on(host)

@@ -50,7 +50,7 @@ pub enum BuildError {
     },
     /// A constant in the source differs from this program's table.
     #[error(
-        "{file} has {name} = {found}, but this program expects {expected:?}: images would be named otherwise than kubeadm asks for them"
+        "{file} has {name} = {found}, but this program expects {expected:?}: image names would differ from those that kubeadm expects"
     )]
     Constant {
         /// The source file, relative to its module.
@@ -75,7 +75,7 @@ pub enum BuildError {
     #[error("no usable Go toolchain")]
     Toolchain(#[source] GoError),
     /// The files for the network images could not be collected.
-    #[error("the images of kube-proxy and flannel cannot be made")]
+    #[error("the images of kube-proxy and flannel cannot be built")]
     Network(#[from] NetworkRootError),
     /// A file could not be read or written.
     #[error(transparent)]

@@ -274,7 +274,7 @@ fn read_manifest(
     let mut blobs = Vec::new();
     for descriptor in std::iter::once(fields.config).chain(fields.layers) {
         if !descriptor.urls.is_empty() {
-            return Err(unusable("a layer lies outside the registry".into()));
+            return Err(unusable("a layer is stored outside the registry".into()));
         }
         if descriptor.size > FILE_BYTES_MAX {
             return Err(unusable(format!("a layer has {} bytes", descriptor.size)));

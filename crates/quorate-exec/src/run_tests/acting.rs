@@ -214,7 +214,7 @@ async fn a_lost_channel_is_not_an_answer() {
         panic!("{verdict:?}")
     };
     assert!(
-        error.contains("whether the action was made there is not known"),
+        error.contains("the result of the action is unknown"),
         "{error}"
     );
     assert!(

@@ -19,7 +19,7 @@ pub enum Error {
     NoProgram,
     /// A variable adds arguments to every command.
     #[error(
-        "{0} is set: it would change what Terraform is asked\nhint: `unset {0}`; variables go into `terraform.tfvars`, or into TF_VAR_ variables"
+        "{0} is set: it would change Terraform's arguments\nhint: `unset {0}`; variables go into `terraform.tfvars`, or into TF_VAR_ variables"
     )]
     ArgumentsInEnvironment(&'static str),
     /// The version is too old or too new.

@@ -129,7 +129,7 @@ fn freeze_flow(flow: &mut Flow, pipes: &mut crate::worker::pipes::Pipes) -> io::
         let pipe = pipes.take_another()?;
         let written = nix::unistd::write(&pipe.write, rest)?;
         if written < rest.len() {
-            return Err(io::Error::other("a pipe did not take what one read gave"));
+            return Err(io::Error::other("incomplete write to a pipe"));
         }
         flow.held = Some(Box::new(Held::Piped {
             pipe,

@@ -138,7 +138,7 @@ fn plan(seen: &Seen, uplink: Uplink) -> Vec<Change> {
             sysctl(FORWARD),
             value.to_string(),
             "1".to_owned(),
-            "hosts are to reach beyond the machine",
+            "hosts need access to external networks",
         );
     }
     if let (Some(1), Some(filter)) = (seen.bridge_filter, &seen.forward_filter) {

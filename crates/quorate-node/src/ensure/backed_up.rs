@@ -100,7 +100,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), FileError> {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
         result => result.map_err(FileError::new("look at", from))?,
     };
-    durable::private_folder(to.parent().expect("a copy lies in a folder"))?;
+    durable::private_folder(to.parent().expect("a copy has a parent directory"))?;
     if meta.is_symlink() {
         let target = fs::read_link(from).map_err(FileError::new("follow", from))?;
         symlink(target, to).map_err(FileError::new("link", to))?;
@@ -123,7 +123,10 @@ fn copy(from: &Path, to: &Path) -> Result<(), FileError> {
         let file = fs::File::open(to).map_err(FileError::new("read", to))?;
         file.sync_all().map_err(FileError::new("sync", to))?;
         if sum(from)? != sum(to)? {
-            return Err(FileError::senseless(to, "the copy is not what was copied"));
+            return Err(FileError::senseless(
+                to,
+                "the copy differs from the original",
+            ));
         }
     }
     Ok(())

@@ -82,7 +82,7 @@ fn configure(paths: &Paths, backend: &Peer, address: SocketAddr) -> Result<bool,
         )
     })?;
     let before = config.clone();
-    let senseless = || FileError::senseless(&path, "it is not a balancer's configuration");
+    let senseless = || FileError::senseless(&path, "it is not a load balancer configuration");
     let object = config.as_object_mut().ok_or_else(senseless)?;
     let backends = object.entry("backends").or_insert_with(|| json!([]));
     let backends = backends.as_array_mut().ok_or_else(senseless)?;

@@ -118,7 +118,7 @@ fn take_out(paths: &Paths, config: &mut Value, backend: &NodeName) -> Result<(),
     config
         .get_mut("backends")
         .and_then(Value::as_array_mut)
-        .ok_or_else(|| FileError::senseless(&path, "it is not a balancer's configuration"))?
+        .ok_or_else(|| FileError::senseless(&path, "it is not a load balancer configuration"))?
         .retain(|there| there["name"] != backend.as_str());
     durable::write_json(&path, config)
 }

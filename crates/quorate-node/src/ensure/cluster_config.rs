@@ -144,7 +144,7 @@ async fn administrators(
     }
     Err(ActionError::unexpected(
         "super-admin.conf to be allowed everything",
-        "the API forbids it to make a rule",
+        "the API forbids it to create a rule",
         "look at --authorization-mode of kube-apiserver.yaml",
     ))
 }

@@ -233,7 +233,7 @@ fn note(paths: &Paths, files: &mut BTreeMap<PathBuf, InstalledFile>, at: PathBuf
 
 /// Copies a file, or links to it if the bundle is on a read-only file system, as on local hosts.
 pub(super) fn place_file(file: &BundleFile, folder: &Path, to: &Path) -> Result<(), ActionError> {
-    let parent = to.parent().expect("a program lies in a folder");
+    let parent = to.parent().expect("a program has a parent directory");
     fs::create_dir_all(parent).map_err(FileError::new("make the folder", parent))?;
     let new = to.with_file_name(format!(".{}.quorate-new", file.name()));
     durable::remove(&new)?;

@@ -356,7 +356,7 @@ async fn hold(work: &Work<'_>, packages: &Packages) -> Result<(), ActionError> {
         missing => Err(ActionError::unexpected(
             format!("{} after apt installed them", missing.join(" ")),
             "dpkg does not list them as installed",
-            "`dpkg --audit` on this host says what is wrong",
+            "`dpkg --audit` on this host shows the problem",
         )),
     }
 }

@@ -132,7 +132,7 @@ async fn place(work: &Work<'_>, before: Option<&Note>, note: &Note) -> Result<()
 /// Opens the folder for the check, which runs as the user `nobody`. Files with secrets in it have their own modes.
 fn open_folder(paths: &Paths) -> Result<(), ActionError> {
     let check = paths.at(CHECK);
-    let folder = check.parent().expect("the check lies in a folder");
+    let folder = check.parent().expect("the check has a parent directory");
     fs::set_permissions(folder, fs::Permissions::from_mode(0o755))
         .map_err(FileError::new("set the permissions of", folder))?;
     Ok(())

@@ -153,7 +153,7 @@ pub(crate) async fn sight(
     let number = meta.rdev();
     let is_in_place = meta.file_type().is_block_device() && mounts.at(&data) == Some(number);
     let content = if !meta.file_type().is_block_device() {
-        let what = "something that is no block device".to_owned();
+        let what = "something that is not a block device".to_owned();
         VolumeContent::Other { what }
     } else if is_in_place {
         let own = mounts.at(&paths.at(TOP)) == Some(number);
@@ -225,7 +225,7 @@ async fn content(
         let begins_blank = tokio::task::spawn_blocking(move || begins_with_zeros(&device))
             .await
             .expect("reading a device does not panic")?;
-        let what = "bytes of something that nothing here knows, though no file system".into();
+        let what = "unrecognized data, but no file system".into();
         return Ok(if begins_blank {
             VolumeContent::Blank
         } else {

@@ -51,7 +51,7 @@ impl Heard {
         counted: &Seen<Counted>,
         now: Instant,
     ) -> Seen<BTreeSet<MemberId>> {
-        let mut memory = self.ear.lock().expect("nobody panics with it");
+        let mut memory = self.ear.lock().expect("the mutex is not poisoned");
         let Some(term) = term else {
             *memory = None;
             return Seen::Unknown(Missing::unreadable(

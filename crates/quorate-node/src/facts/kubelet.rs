@@ -82,7 +82,7 @@ fn configuration(paths: &Paths) -> Result<BTreeMap<String, String>, FileError> {
     };
     let value: Value = serde_saphyr::from_str(&text).map_err(|err| {
         let place = shown::place_in_yaml(&err);
-        FileError::senseless(&path, format!("it is no configuration of a kubelet{place}"))
+        FileError::senseless(&path, format!("it is not a kubelet configuration{place}"))
     })?;
     Ok(Kubelet::configured(&value))
 }

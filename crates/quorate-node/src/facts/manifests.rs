@@ -235,7 +235,7 @@ impl Pod {
     fn read(path: &Path, text: &str) -> Result<Self, FileError> {
         let pod: Self = serde_saphyr::from_str(text).map_err(|err| {
             let place = crate::shown::place_in_yaml(&err);
-            FileError::senseless(path, format!("it is no manifest of a pod{place}"))
+            FileError::senseless(path, format!("it is not a pod manifest{place}"))
         })?;
         if pod.spec.containers.is_empty() {
             return Err(FileError::senseless(path, "it has no container"));
@@ -560,7 +560,7 @@ spec:
         let named: Vec<&str> = faults.keys().map(String::as_str).collect();
         assert_eq!(named, ["broken.yaml", "config.yml", "pipe.yaml"]);
         let told = format!("{faults:?}");
-        assert!(told.contains("it is no manifest of a pod (line "), "{told}");
+        assert!(told.contains("it is not a pod manifest (line "), "{told}");
         assert!(told.contains("it is a pipe, not a file"), "{told}");
         let all = serde_json::to_string(&(seen, faults)).unwrap();
         assert!(!all.contains("hunter2"), "{all}");

@@ -112,7 +112,7 @@ async fn get(address: SocketAddr) -> std::io::Result<String> {
     let odd = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
     let (head, body) = text
         .split_once("\r\n\r\n")
-        .ok_or_else(|| odd("what answers there speaks no HTTP"))?;
+        .ok_or_else(|| odd("the response is not HTTP"))?;
     let status = head.lines().next().unwrap_or_default();
     if status.split_whitespace().nth(1) != Some("200") {
         return Err(odd(status));

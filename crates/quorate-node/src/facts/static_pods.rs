@@ -130,7 +130,7 @@ fn address(manifest: &Manifest, port: u16, own: &BTreeSet<IpAddr>) -> Result<Soc
         Ok(_) | Err(_) => {
             let text = shown::line(text);
             return Err(format!(
-                "--bind-address={text}, which is no address of this host"
+                "--bind-address={text}, which is not an address of this host"
             ));
         }
     };
@@ -311,7 +311,7 @@ mod tests {
         let other = at(&["--bind-address=10.0.0.11"]).unwrap_err();
         assert_eq!(
             other,
-            "--bind-address=10.0.0.11, which is no address of this host"
+            "--bind-address=10.0.0.11, which is not an address of this host"
         );
     }
 

@@ -281,7 +281,10 @@ fn on(
     rule: Option<OldAddressRule>,
     because: Reason,
 ) -> crate::step::Step {
-    let peer = intent.spec.peer(node).expect("a master of the file");
+    let peer = intent
+        .spec
+        .peer(node)
+        .expect("a control-plane node of the cluster file");
     crate::step::Step::on_host(
         node,
         HostState::OldAddress(state::OldAddress { node: peer, rule }),

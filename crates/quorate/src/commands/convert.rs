@@ -100,7 +100,7 @@ pub(super) fn say_where_the_backup_goes(cluster: &ClusterFile, console: &mut Con
     console.say(if recipients.is_empty() {
         let identity = cluster.directories.backup_identity();
         format!(
-            "The backup goes to `{folder}`, encrypted for the identity in `{}`. Keep a copy of that file elsewhere: without it nobody can decrypt the backup.",
+            "The backup goes to `{folder}`, encrypted for the identity in `{}`. Keep a copy of that file elsewhere: without it the backup cannot be decrypted.",
             identity.display()
         )
     } else {

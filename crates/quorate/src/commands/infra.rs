@@ -348,7 +348,7 @@ async fn carry_out(
     Err(match ended.interrupted {
         // On an interrupt, Terraform's providers end their requests and may miss the results.
         true => failure.hint(
-            "if an error says `already exists`, the resource was created anyway: run `terraform import`, or remove it",
+            "if an error contains `already exists`, the resource was created anyway: run `terraform import`, or remove it",
         ),
         false => failure,
     })

@@ -202,7 +202,10 @@ provider: {{ kind: ssh, user: root, port: 22 }}
             Failure::doing(Exit::Unexpected, "there is no working directory", &error)
         })?;
         let path = absolute.to_str().ok_or_else(|| {
-            Failure::usage(format!("the path `{}` is no UTF-8", absolute.display()))
+            Failure::usage(format!(
+                "the path `{}` is not valid UTF-8",
+                absolute.display()
+            ))
         })?;
         let quoted = serde_json::to_string(path).expect("a text is plain data");
         out += &format!("\ncomponents: {{ source: bundle, path: {quoted} }}\n");

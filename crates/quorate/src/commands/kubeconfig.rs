@@ -145,7 +145,7 @@ async fn read(control: &Control, access: &SshAccess) -> Result<Zeroizing<String>
     }
     match str::from_utf8(&stdout) {
         Ok(text) => Ok(Zeroizing::new(text.to_owned())),
-        Err(_) => Err(format!("{ADMIN} is no text")),
+        Err(_) => Err(format!("{ADMIN} is not valid UTF-8")),
     }
 }
 

@@ -110,7 +110,11 @@ async fn answer_one(console: &mut Console) -> Result<(), Failure> {
         .await
         .map_err(|error| Failure::doing(Exit::Usage, "could not read the request", &error))?;
     let carried: Carried = serde_json::from_slice(&text).map_err(|error| {
-        Failure::doing(Exit::Usage, "that is no request of this quorate", &error)
+        Failure::doing(
+            Exit::Usage,
+            "the request is not valid for this version of quorate",
+            &error,
+        )
     })?;
     let mut progress = |line: String| console.say(line);
     let answer = quorate_node::run(carried, Paths::host(), &mut progress)

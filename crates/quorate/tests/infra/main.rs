@@ -242,8 +242,8 @@ fn a_plan_that_was_saved_is_bound() {
     with("plan", json!("YW5vdGhlcg==")).is(3, &["the plan in it is damaged"]);
     with("cluster", json!("other")).is(3, &["it was created for other, seen no cluster"]);
     with("members", json!({"seen": "noEtcd"})).is(3, &["etcd's members have changed"]);
-    with("kind", json!("SavedPlan")).is(2, &["is no saved plan"]);
-    with("more", json!(1)).is(2, &["is no saved plan"]);
+    with("kind", json!("SavedPlan")).is(2, &["is not a saved plan"]);
+    with("more", json!(1)).is(2, &["is not a saved plan"]);
     with("kind", saved["kind"].clone()).is(0, &["Applied"]);
     // A plan of `quorate plan` is not accepted, and neither is Terraform's own plan file.
     fs::write(made.at("saved"), b"PK\x03\x04\xff").unwrap();

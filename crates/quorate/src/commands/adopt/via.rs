@@ -146,7 +146,7 @@ fn one_address_each<'a>(hosts: impl Iterator<Item = &'a Host>) -> Result<(), Str
     for host in hosts {
         if let Some(other) = seen.insert(host.address, &host.name) {
             return Err(format!(
-                "expected an InternalIP of its own on each node, seen {} on {other} and {}: set `--node-ip` of their kubelets",
+                "expected a unique InternalIP on each node, seen {} on {other} and {}: set `--node-ip` of their kubelets",
                 host.address, host.name
             ));
         }
@@ -168,7 +168,7 @@ fn host(node: &Value) -> Result<Host, String> {
             .parse()
             .map_err(|error: NameError| format!("expected a node's name: {error}"))?,
         address: address
-            .ok_or_else(|| format!("expected an InternalIP of IPv4 on node {shown}, seen none"))?,
+            .ok_or_else(|| format!("expected an IPv4 InternalIP on node {shown}, seen none"))?,
     })
 }
 
