@@ -541,7 +541,7 @@ def existing_vpc(run):
 
     swapped = {zones[0]: there["private_subnet_ids"][zones[1]], zones[1]: there["private_subnet_ids"][zones[0]], zones[2]: there["private_subnet_ids"][zones[2]]}
     code, output = folder.try_terraform("plan", *folder.given(private_subnet_ids=swapped))
-    run.that(code == 1 and "was said to lie in" in output, "a subnet that lies in another zone than was said is refused", output[-500:])
+    run.that(code == 1 and "was expected in" in output, "a subnet in the wrong zone is refused", output[-500:])
     code, output = folder.try_terraform("plan", *folder.given(api_cidrs={"all": "0.0.0.0/0"}))
     run.that(code == 1 and "Everything (/0) is no list" in output, "an endpoint for the whole internet is refused", output[-500:])
 

@@ -13,6 +13,6 @@ output "quorate_cluster" {
 }
 
 output "master_address" {
-  description = "The old endpoint, for as long as it is used: the first master's own address."
+  description = "The old endpoint, while it is in use: the first control-plane node's address."
   value       = one([for master in module.control_plane.masters : master.address if master.name == "k8s-master"])
 }

@@ -5,13 +5,13 @@ variable "region" {
 }
 
 variable "name" {
-  description = "Name of the cluster from now on. Not one that makes names of the old security groups: `k8s` would, with k8s-master."
+  description = "New name of the cluster. Derived names must not collide with the old security groups: `k8s` would produce `k8s-master`."
   type        = string
   default     = "prod"
 }
 
 variable "old_ami_id" {
-  description = "Image of the machines that are there. With another one the worker would be replaced."
+  description = "Image of the existing machines. A change replaces the worker."
   type        = string
 }
 
@@ -27,13 +27,13 @@ variable "key_name" {
 }
 
 variable "endpoint_host" {
-  description = "The API's name from now on."
+  description = "New DNS name of the API."
   type        = string
   default     = "api.prod.internal"
 }
 
 variable "protection" {
-  description = "Termination protection of masters and deletion protection of the balancer. Apply with `false` once before `terraform destroy`."
+  description = "Termination protection of control-plane nodes and deletion protection of the load balancer. Apply with `false` once before `terraform destroy`."
   type        = bool
   default     = true
 }

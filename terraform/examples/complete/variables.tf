@@ -5,7 +5,7 @@ variable "region" {
 }
 
 variable "zones" {
-  description = "Three availability zones of the region. By name and not looked up: a zone that AWS adds must not move anybody."
+  description = "Three availability zones of the region. Listed explicitly, so that no machine moves when AWS adds a zone."
   type        = list(string)
   default     = ["eu-central-1a", "eu-central-1b", "eu-central-1c"]
 }
@@ -17,19 +17,19 @@ variable "name" {
 }
 
 variable "key_name" {
-  description = "EC2 key pair that you get in with."
+  description = "EC2 key pair for SSH access."
   type        = string
   default     = null
 }
 
 variable "operator_cidrs" {
-  description = "Networks that you come from, as the machines see them: a VPN, a bastion's subnet, a peered network."
+  description = "Source networks of operators, as seen by the machines: a VPN, a bastion's subnet, a peered network."
   type        = map(string)
   default     = {}
 }
 
 variable "protection" {
-  description = "Termination protection of masters and deletion protection of the balancer. Apply with `false` once before `terraform destroy`."
+  description = "Termination protection of control-plane nodes and deletion protection of the load balancer. Apply with `false` once before `terraform destroy`."
   type        = bool
   default     = true
 }

@@ -4,6 +4,6 @@ output "quorate_cluster" {
 }
 
 output "balancer_dns_name" {
-  description = "What your record for the endpoint points to."
+  description = "Target of your DNS record for the endpoint."
   value       = module.control_plane.balancer_dns_name
 }

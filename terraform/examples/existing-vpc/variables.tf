@@ -26,22 +26,22 @@ variable "public_subnet_ids" {
 }
 
 variable "nat_addresses" {
-  description = "Public addresses of your NAT gateways, by a name of your own."
+  description = "Public addresses of your NAT gateways, keyed by any name."
   type        = map(string)
 }
 
 variable "endpoint_host" {
-  description = "The API's name. You point it to the output balancer_dns_name."
+  description = "DNS name of the API. Point it to the output balancer_dns_name."
   type        = string
 }
 
 variable "api_cidrs" {
-  description = "Networks that may reach the API, by a name of your own."
+  description = "Networks that may reach the API, keyed by any name."
   type        = map(string)
 }
 
 variable "protection" {
-  description = "Termination protection of masters and deletion protection of the balancer. Apply with `false` once before `terraform destroy`."
+  description = "Termination protection of control-plane nodes and deletion protection of the load balancer. Apply with `false` once before `terraform destroy`."
   type        = bool
   default     = true
 }

@@ -5,7 +5,7 @@ variable "region" {
 }
 
 variable "zones" {
-  description = "Three availability zones of the region. By name and not looked up: a zone that AWS adds must not move anybody."
+  description = "Three availability zones of the region. Listed explicitly, so that no machine moves when AWS adds a zone."
   type        = list(string)
   default     = ["eu-central-1a", "eu-central-1b", "eu-central-1c"]
 }
@@ -17,7 +17,7 @@ variable "name" {
 }
 
 variable "protection" {
-  description = "Termination protection of masters and deletion protection of the balancer. Apply with `false` once before `terraform destroy`."
+  description = "Termination protection of control-plane nodes and deletion protection of the load balancer. Apply with `false` once before `terraform destroy`."
   type        = bool
   default     = true
 }

@@ -73,7 +73,7 @@ resource "aws_instance" "k8s_master" {
 
     precondition {
       condition     = each.value.adopted != null || contains(local.zones, coalesce(each.value.zone, "none"))
-      error_message = "Master ${each.key} is to stand in ${coalesce(each.value.zone, "no zone (its name ends in no number, so say which)")}, and subnet_ids has a subnet in ${join(", ", local.zones)}."
+      error_message = "Control-plane node ${each.key} is assigned to ${coalesce(each.value.zone, "no zone (set `zone`, or end its name with a number)")}, but subnet_ids only has subnets in ${join(", ", local.zones)}."
     }
   }
 }

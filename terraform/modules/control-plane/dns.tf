@@ -51,7 +51,7 @@ resource "aws_route53_record" "api" {
   lifecycle {
     precondition {
       condition     = var.dns != "private_zone" || alltrue([for zone in aws_route53_zone.private : endswith(".${var.endpoint_host}", ".${zone.name}")])
-      error_message = "The private zone that exists does not contain ${var.endpoint_host}. Replace it: terraform apply -replace=ADDRESS with the address of aws_route53_zone.private[0]."
+      error_message = "The existing private zone does not contain ${var.endpoint_host}. Replace it: terraform apply -replace=ADDRESS with the address of aws_route53_zone.private[0]."
     }
     precondition {
       condition     = var.dns != "existing_zone" || var.dns_zone_id != null

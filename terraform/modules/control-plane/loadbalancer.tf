@@ -51,19 +51,19 @@ resource "aws_lb" "api" {
   lifecycle {
     precondition {
       condition     = length(local.staying) == 1 || length(local.zones) > 1
-      error_message = "${length(local.staying)} masters in one zone (${local.zones[0]}) survive the loss of a machine and not of the zone. Give subnets in three zones."
+      error_message = "${length(local.staying)} control-plane nodes in one zone (${local.zones[0]}) do not survive a zone failure. Set subnet_ids to subnets in three zones."
     }
     precondition {
       condition     = !var.endpoint_public || length(var.api_cidrs) > 0
-      error_message = "A public endpoint needs api_cidrs: the networks that may reach it, those of the nodes' NAT gateways among them."
+      error_message = "A public endpoint needs api_cidrs: the networks that may reach it, including the nodes' NAT gateways."
     }
     precondition {
       condition     = !var.endpoint_public || var.balancer_subnet_ids != null
-      error_message = "A public endpoint needs balancer_subnet_ids: public subnets, one for each zone. Masters stay in subnet_ids."
+      error_message = "A public endpoint needs balancer_subnet_ids: public subnets, one for each zone. Control-plane nodes stay in subnet_ids."
     }
     precondition {
       condition     = length(var.balancer_private_ips) == 0 || (!var.endpoint_public && sort(keys(var.balancer_private_ips)) == sort(keys(local.balancer_subnet_ids)))
-      error_message = "balancer_private_ips fixes an internal balancer's address in all its zones (${join(", ", sort(keys(local.balancer_subnet_ids)))}) or in none."
+      error_message = "balancer_private_ips must set an internal load balancer's address in all its zones (${join(", ", sort(keys(local.balancer_subnet_ids)))}) or in none."
     }
   }
 }

@@ -41,6 +41,6 @@ locals {
 check "zones" {
   assert {
     condition     = length(local.staying) < 3 || 2 * local.largest_zone < length(local.staying)
-    error_message = "The loss of a zone would take the majority of etcd with it: ${join("; ", [for zone, names in local.masters_of_zone : "${zone}: ${join(", ", names)}"])}. Spread the masters over three zones."
+    error_message = "etcd would lose its quorum in a zone failure: ${join("; ", [for zone, names in local.masters_of_zone : "${zone}: ${join(", ", names)}"])}. Spread the control-plane nodes over three zones."
   }
 }

@@ -5,7 +5,7 @@ variable "name" {
   validation {
     # A load balancer's name has at most 32 characters, and the module appends -api.
     condition     = can(regex("^[a-z]([a-z0-9-]{0,26}[a-z0-9])?$", var.name))
-    error_message = "The name is 1 to 28 of a-z, 0-9 and -, begins with a letter and does not end with -."
+    error_message = "The name must have 1 to 28 characters (a-z, 0-9 and -), start with a letter and not end with -."
   }
 }
 
@@ -22,7 +22,7 @@ variable "subnet_ids" {
 
   validation {
     condition     = length(var.subnet_ids) > 0
-    error_message = "At least one zone and its subnet."
+    error_message = "Expected at least one zone and its subnet."
   }
 }
 
@@ -35,7 +35,7 @@ variable "master_count" {
 
   validation {
     condition     = contains([1, 3, 5], var.master_count)
-    error_message = "1, 3 or 5 masters: an even number survives no more losses than the odd one below it, and has one machine more that can fail."
+    error_message = "Expected 1, 3 or 5 control-plane nodes: an even number adds no fault tolerance."
   }
 }
 
@@ -63,12 +63,12 @@ variable "masters" {
 
   validation {
     condition     = length(var.masters) == 0 || contains([1, 3, 5], length([for master in values(var.masters) : master if !master.leaving]))
-    error_message = "1, 3 or 5 masters that stay: an even number survives no more losses than the odd one below it. One that is on its way out is `leaving`, and does not count."
+    error_message = "Expected 1, 3 or 5 control-plane nodes: an even number adds no fault tolerance. Nodes with `leaving = true` are not counted."
   }
 
   validation {
     condition     = alltrue([for name in keys(var.masters) : length(name) <= 220 && can(regex("^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?([.][a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$", name))])
-    error_message = "A master's name is its node's: a-z, 0-9, - and ., at most 63 of them between two dots, with a letter or digit at both ends and on both sides of a dot. Longer ones than 220 characters fit into no tag."
+    error_message = "Each key must be a valid node name: a-z, 0-9, - and ., at most 63 of them between two dots, with a letter or digit at both ends and on both sides of a dot. The limit is 220 characters, so that the name fits into a tag."
   }
 }
 
@@ -96,7 +96,7 @@ variable "user_data" {
 
   validation {
     condition     = var.user_data == null ? true : !can(regex("PRIVATE KEY-----|\\b[a-z0-9]{6}\\.[a-z0-9]{16}\\b", var.user_data))
-    error_message = "The user data seems to hold a private key or a bootstrap token. Every process on the machine can read user data, and Terraform's state has it in clear."
+    error_message = "The user data seems to hold a private key or a bootstrap token. Every process on the machine can read user data, and Terraform's state stores it in plain text."
   }
 }
 
@@ -107,7 +107,7 @@ variable "root_volume_size" {
 
   validation {
     condition     = var.root_volume_size >= 20
-    error_message = "At least 20 GiB: images and logs need them."
+    error_message = "Expected at least 20 GiB, for images and logs."
   }
 }
 
@@ -122,7 +122,7 @@ variable "etcd_volume" {
 
   validation {
     condition     = var.etcd_volume == null ? true : var.etcd_volume.size >= 10 && var.etcd_volume.iops >= 3000 && var.etcd_volume.iops <= 16000
-    error_message = "At least 10 GiB (etcd's quota is 2 GiB to 8 GiB, and a defragmentation writes it twice), and 3000 to 16000 IOPS."
+    error_message = "Expected at least 10 GiB (etcd's quota is 2 GiB to 8 GiB, and a defragmentation writes it twice), and 3000 to 16000 IOPS."
   }
 }
 
@@ -165,7 +165,7 @@ variable "worker_count" {
 
   validation {
     condition     = var.worker_count >= 0 && var.worker_count <= 5000 && floor(var.worker_count) == var.worker_count
-    error_message = "0 to 5000 workers: more nodes Kubernetes is not made for."
+    error_message = "Expected 0 to 5000 workers: Kubernetes supports at most 5000 nodes."
   }
 }
 
@@ -189,7 +189,7 @@ variable "endpoint_host" {
 
   validation {
     condition     = can(regex("^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\\.)+[a-z0-9-]{2,63}$", var.endpoint_host)) && !endswith(var.endpoint_host, ".amazonaws.com")
-    error_message = "Expected a DNS name of your own with at least two parts, in lower case, and not a load balancer's name (….amazonaws.com): that one dies with the balancer, and it is in every certificate."
+    error_message = "Expected a DNS name of your own with at least two parts, in lower case, and not a load balancer's name (….amazonaws.com): that name changes when the load balancer is replaced, and every certificate contains the endpoint."
   }
 }
 
@@ -249,7 +249,7 @@ variable "api_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in values(var.api_cidrs) : can(cidrhost(cidr, 0)) && !endswith(cidr, "/0")])
-    error_message = "Expected IPv4 networks. Everything (/0) is no list: name who shall reach the API."
+    error_message = "Expected IPv4 networks. A /0 is not allowed: list the networks of the API's clients."
   }
 }
 
@@ -266,7 +266,7 @@ variable "ssh_cidrs" {
 
   validation {
     condition     = alltrue([for cidr in values(var.ssh_cidrs) : can(cidrhost(cidr, 0)) && !endswith(cidr, "/0")])
-    error_message = "Expected IPv4 networks. Everything (/0) is no list: name where operators come from."
+    error_message = "Expected IPv4 networks. A /0 is not allowed: list the networks that operators connect from."
   }
 }
 

@@ -22,7 +22,7 @@ data "aws_subnet" "private" {
   lifecycle {
     postcondition {
       condition     = self.vpc_id == var.existing.vpc_id && self.availability_zone == each.key
-      error_message = "Private subnet ${self.id} was said to lie in ${each.key} of ${var.existing.vpc_id}; it lies in ${self.availability_zone} of ${self.vpc_id}."
+      error_message = "Private subnet ${self.id} was expected in ${each.key} of ${var.existing.vpc_id}, but is in ${self.availability_zone} of ${self.vpc_id}."
     }
   }
 }
@@ -35,7 +35,7 @@ data "aws_subnet" "public" {
   lifecycle {
     postcondition {
       condition     = self.vpc_id == var.existing.vpc_id && self.availability_zone == each.key
-      error_message = "Public subnet ${self.id} was said to lie in ${each.key} of ${var.existing.vpc_id}; it lies in ${self.availability_zone} of ${self.vpc_id}."
+      error_message = "Public subnet ${self.id} was expected in ${each.key} of ${var.existing.vpc_id}, but is in ${self.availability_zone} of ${self.vpc_id}."
     }
   }
 }

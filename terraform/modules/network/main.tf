@@ -36,7 +36,7 @@ resource "aws_vpc" "this" {
   lifecycle {
     precondition {
       condition     = length(var.zones) > 0
-      error_message = "A new VPC needs zones, three of them where three masters shall survive the loss of one; or name a VPC that you have in `existing`."
+      error_message = "A new VPC needs zones: three, for the control plane to survive a zone failure. To use an existing VPC, set `existing`."
     }
   }
 }

@@ -4,7 +4,7 @@ variable "name" {
 
   validation {
     condition     = can(regex("^[a-z]([a-z0-9-]{0,26}[a-z0-9])?$", var.name))
-    error_message = "The name is 1 to 28 of a-z, 0-9 and -, begins with a letter and does not end with -."
+    error_message = "The name must have 1 to 28 characters (a-z, 0-9 and -), start with a letter and not end with -."
   }
 }
 
@@ -26,7 +26,7 @@ variable "zones" {
 
   validation {
     condition     = length(var.zones) <= 8 && length(distinct(var.zones)) == length(var.zones)
-    error_message = "At most 8 zones, each once."
+    error_message = "Expected at most 8 zones, without duplicates."
   }
 }
 

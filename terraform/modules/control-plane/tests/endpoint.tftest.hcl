@@ -29,7 +29,7 @@ run "internal_by_default" {
   }
   assert {
     condition     = aws_lb_target_group.api.target_type == "instance" && aws_lb_target_group.api.preserve_client_ip == "false"
-    error_message = "A master must reach itself through the balancer."
+    error_message = "A control-plane node must reach itself through the load balancer."
   }
   assert {
     condition     = aws_lb_target_group.api.health_check[0].protocol == "HTTPS" && aws_lb_target_group.api.health_check[0].path == "/readyz" && aws_lb_target_group.api.health_check[0].interval == 5
@@ -155,7 +155,7 @@ run "public_with_a_list" {
   }
   assert {
     condition     = alltrue([for master in aws_instance.k8s_master : startswith(master.subnet_id, "subnet-") && !startswith(master.subnet_id, "subnet-p")])
-    error_message = "Masters stay in private subnets."
+    error_message = "Control-plane nodes stay in private subnets."
   }
 }
 
@@ -202,7 +202,7 @@ run "a_private_zone_of_its_own" {
   }
   assert {
     condition     = !aws_route53_record.api[0].alias[0].evaluate_target_health
-    error_message = "The name resolves also while no master is healthy."
+    error_message = "The name resolves even if no control-plane node is healthy."
   }
 }
 
@@ -223,7 +223,7 @@ run "a_zone_for_the_parent_domain_by_name" {
   }
   assert {
     condition     = aws_route53_zone.private[0].name == "demo.internal" && aws_route53_record.api[0].name == "api.demo.internal"
-    error_message = "Whoever names a zone gets it."
+    error_message = "An explicit zone name is used."
   }
 }
 

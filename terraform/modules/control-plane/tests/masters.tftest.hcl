@@ -50,7 +50,7 @@ run "three_masters_by_default_one_in_each_zone" {
   }
   assert {
     condition     = alltrue([for attachment in aws_volume_attachment.etcd : attachment.skip_destroy])
-    error_message = "Nobody takes the disk from a running etcd."
+    error_message = "The disk is never detached from a running etcd."
   }
   assert {
     condition     = length(aws_instance.k8s_worker) == 0 && length(aws_iam_role.worker) == 0
@@ -199,7 +199,7 @@ run "an_adopted_master_keeps_what_it_has" {
   }
   assert {
     condition     = length(aws_instance.k8s_master["k8s-master"].root_block_device) == 0 && length(aws_instance.k8s_master["k8s-master"].metadata_options) == 0 && length(aws_instance.k8s_master["k8s-master"].credit_specification) == 0
-    error_message = "Nothing is said of disks, metadata options and credits."
+    error_message = "Disks, metadata options and credits are not set."
   }
   assert {
     condition     = keys(aws_ebs_volume.etcd) == ["cp-2", "cp-3"]
