@@ -5,7 +5,7 @@ version: 0.1.0
 readme: README.md
 authors:
   - The Quorate authors
-description: Highly available kubeadm control planes, each step judged by the quorum it would leave
+description: Highly available kubeadm control planes, with a quorum check before each step
 license:
   - MIT
   - Apache-2.0

@@ -1,10 +1,10 @@
 ---
-- name: See that the inventory is of a cluster file
+- name: Check that the inventory comes from a cluster file
   hosts: localhost
   connection: local
   gather_facts: false
   tasks:
-    - name: See that there are hosts to work on
+    - name: Check that the inventory has hosts
       ansible.builtin.import_tasks: tasks/inventory.yml
 
 # Converts a cluster that another tool created with one control-plane node: it gets the endpoint and the control-plane nodes in its file, without an
@@ -14,11 +14,11 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Show what differs
+    - name: Show pending changes
       when: ansible_check_mode
       ansible.builtin.include_tasks: tasks/foresee.yml
 
-    - name: Do it
+    - name: Apply the changes
       when: not ansible_check_mode
       ansible.builtin.include_tasks: tasks/bring.yml
   vars:

@@ -29,6 +29,6 @@
       changed_when: true
       register: quorate_drill
 
-    - name: Show what it cost
+    - name: Show the drill's results
       ansible.builtin.debug:
         msg: "{{ quorate_drill.stdout_lines | default([]) }}"

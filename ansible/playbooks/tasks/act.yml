@@ -1,6 +1,6 @@
 ---
 # There is no loop over values that differ between hosts. So hosts whose steps belong to the same role act in parallel.
-- name: Act
+- name: Run the step's role
   ansible.builtin.include_role:
     name: "quorate.cluster.{{ quorate_step.role }}"
   when: quorate_index < quorate_requests[inventory_hostname] | default([]) | length

@@ -22,7 +22,7 @@
       changed_when: quorate_taken.rc == 0 and (quorate_taken.stdout | from_json).steps > 0
       register: quorate_taken
 
-    - name: Note what is left
+    - name: Record the remaining steps
       ansible.builtin.set_fact:
         quorate_left: "{{ (quorate_taken.stdout | from_json).steps }}"
         quorate_round: 0
@@ -35,7 +35,7 @@
       loop_control:
         loop_var: quorate_ten
 
-    - name: See that nothing is left
+    - name: Check that all steps are complete
       ansible.builtin.assert:
         that: quorate_left | int == 0
         fail_msg: "{{ quorate_left }} steps are not complete after {{ quorate_round }} rounds; `quorate status` shows the cluster's problems"

@@ -1,5 +1,5 @@
 ---
-- name: Ask for all open steps
+- name: Get all pending steps
   ansible.builtin.command:
     argv: "{{ [quorate_bin, 'requests', '-f', quorate_file] + quorate_goal + quorate_accept }}"
   delegate_to: localhost
@@ -12,25 +12,25 @@
   failed_when: false
   register: quorate_said
 
-- name: See that it answered
+- name: Check that quorate succeeded
   ansible.builtin.assert:
     that: quorate_said.rc | default(1) == 0
     fail_msg: "{{ quorate_said.stderr | default(quorate_said.msg, true) }}"
     quiet: true
   run_once: true
 
-- name: Note them
+- name: Record the pending steps
   ansible.builtin.set_fact:
     quorate_requests: "{{ (quorate_said.stdout | from_json).hosts }}"
   no_log: true
 
-- name: Show those of each host
+- name: Show each host's pending steps
   ansible.builtin.include_tasks: act.yml
   loop: "{{ range(quorate_requests.values() | map('length') | max | default(0)) | list }}"
   loop_control:
     loop_var: quorate_index
 
-- name: Show those of the provider
+- name: Show the provider's pending steps
   ansible.builtin.debug:
     msg: "{{ [item.what] + item.differences }}"
   loop: "{{ (quorate_said.stdout | from_json).provider }}"

@@ -1,6 +1,6 @@
 ---
 # Ansible skips a play without hosts, and reports success.
-- name: Name the inventory that is missing
+- name: Fail if the Quorate inventory is missing
   ansible.builtin.assert:
     that: groups['quorate'] | default([]) | length > 0
     fail_msg: >-

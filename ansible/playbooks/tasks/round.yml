@@ -1,5 +1,5 @@
 ---
-- name: Ask what is next
+- name: Get the next steps
   ansible.builtin.command:
     argv: ["{{ quorate_bin }}", requests, "{{ quorate_place.path }}/fence", --testimony-once]
   delegate_to: localhost
@@ -11,14 +11,14 @@
   failed_when: false
   register: quorate_said
 
-- name: See that it answered
+- name: Check that quorate succeeded
   ansible.builtin.assert:
     that: quorate_said.rc | default(1) == 0
     fail_msg: "{{ quorate_said.stderr | default(quorate_said.msg, true) }}"
     quiet: true
   run_once: true
 
-- name: Note it
+- name: Record the next steps
   ansible.builtin.set_fact:
     quorate_left: "{{ (quorate_said.stdout | from_json).left }}"
     quorate_requests: "{{ (quorate_said.stdout | from_json).hosts }}"
@@ -36,14 +36,14 @@
     quiet: true
   run_once: true
 
-- name: Hand it over
+- name: Run the steps on the hosts
   ansible.builtin.include_tasks: act.yml
   when: inventory_hostname in quorate_requests
   vars:
     quorate_index: 0
 
 # Registers and deregisters targets of a cloud load balancer, which no host can do.
-- name: Have the provider do its part
+- name: Run the provider's steps
   ansible.builtin.command:
     argv: ["{{ quorate_bin }}", provide, "{{ quorate_place.path }}/fence", -o, json]
   delegate_to: localhost

@@ -7,11 +7,11 @@ name: hosts
 short_description: The hosts of a Quorate cluster file, or of Terraform's output
 version_added: 0.1.0
 description:
-  - Reads the hosts and the ways to them from a cluster file, by C(quorate hosts -o json). No host is asked.
+  - Reads hosts and their connection settings from a cluster file, with C(quorate hosts -o json). Does not connect to any host.
   - Or reads the output C(quorate_cluster) of Quorate's Terraform modules, by C(terraform output -json).
   - Hosts are in the groups C(quorate_masters), C(quorate_workers) and C(quorate_loadbalancers), all of them in C(quorate).
   - Host keys are checked against those that C(quorate trust) pinned, then against the user's own.
-  - Leaves C(ansible_ssh_common_args) alone, where a jump host of other inventories is.
+  - Does not set C(ansible_ssh_common_args), so a jump host from another inventory still applies.
 options:
   plugin:
     description: The name of this plugin.
@@ -31,13 +31,13 @@ options:
     description: A directory with Terraform's state, in place of O(file). A relative path is relative to the inventory file.
     type: path
   terraform_bin:
-    description: The binary to ask, C(terraform) or C(tofu).
+    description: The binary to run, C(terraform) or C(tofu).
     type: str
     default: terraform
     env:
       - name: QUORATE_TERRAFORM_BIN
   user:
-    description: Whom to log in as on hosts of Terraform's, with C(sudo) where it is not root. A cluster file says that itself.
+    description: SSH user for hosts from Terraform's output, with C(sudo) unless it is root. A cluster file sets its own user.
     type: str
     default: admin
 author:
@@ -103,7 +103,7 @@ def of_cluster_file(answer: dict[str, Any]) -> Hosts:
 def of_terraform(outputs: dict[str, Any], user: str) -> Hosts:
     """The same from what `terraform output -json` prints."""
     if "quorate_cluster" not in outputs:
-        raise AnsibleParserError("there is no output `quorate_cluster`: the root module has to hand on the one of Quorate's module")
+        raise AnsibleParserError("there is no output `quorate_cluster`: the root module must export it from Quorate's module")
     cluster = outputs["quorate_cluster"]["value"]
     if cluster.get("version") != VERSION:
         raise AnsibleParserError("expected version %d of quorate_cluster, seen %r" % (VERSION, cluster.get("version")))
@@ -165,7 +165,7 @@ class InventoryModule(BaseInventoryPlugin):
         self.fill(hosts, variables)
 
     def fill(self, hosts: Hosts, variables: dict[str, Any]) -> None:
-        """Tells Ansible."""
+        """Adds the hosts to Ansible's inventory."""
         self.inventory.add_group("quorate")
         for group in GROUPS.values():
             self.inventory.add_group(group)

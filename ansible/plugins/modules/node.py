@@ -5,40 +5,40 @@
 DOCUMENTATION = r"""
 ---
 module: node
-short_description: Hand one request to the quorate binary on a host
+short_description: Send one request to the quorate binary on a host
 version_added: 0.1.0
 description:
-  - Hands a request, as C(quorate requests) makes it on the controller, to C(quorate node run) on the host, and tells what became of it.
-  - Whether it is done is decided on the host. It looks afresh, and refuses what would cost the cluster its quorum, what is not fenced, and
-    what comes too late.
-  - A request is good once, and for a minute where it needs testimony of other hosts.
+  - Sends a request from C(quorate requests) on the controller to C(quorate node run) on the host, and returns the result.
+  - The host checks the current state first. It refuses a request that would break the etcd quorum, does not hold the lock, or
+    has expired.
+  - A request can be used once. If it depends on observations from other hosts, it expires after a minute.
 options:
   what:
-    description: The end state in words, for messages.
+    description: Description of the desired state, for messages.
     type: str
     required: true
   binary:
-    description: SHA-256 of the quorate binary that shall answer, in hexadecimal. C(quorate requests) brought it to the host.
+    description: SHA-256 of the quorate binary to run, in hexadecimal. C(quorate requests) copies it to the host.
     type: str
     required: true
   differences:
-    description: What differed from the end state when the controller looked. This is what check mode shows.
+    description: Differences from the desired state, as observed by the controller. Check mode shows them.
     type: list
     elements: str
     default: []
   carried:
     description:
-      - The request with its ticket, as JSON. What other hosts give is in it sealed to this one.
+      - The request with its ticket, as JSON. Secrets from other hosts are encrypted for this host.
       - Not needed in check mode.
     type: str
 notes:
-  - In check mode nothing is started on the host. The differences are those that the host's own binary told the controller a moment ago.
+  - In check mode nothing is started on the host. The differences are those that the host's own binary reported to the controller a moment ago.
 author:
   - The Quorate authors (@quorate)
 """
 
 EXAMPLES = r"""
-- name: Act on the next step of this host
+- name: Run the next step of this host
   quorate.cluster.node:
     what: "{{ step.what }}"
     binary: "{{ step.binary }}"
@@ -48,22 +48,22 @@ EXAMPLES = r"""
 
 RETURN = r"""
 differences:
-  description: What differed from the end state, by the host's own look. Empty when it stood already.
+  description: Differences from the desired state, as observed by the host. Empty if nothing changed.
   returned: success
   type: list
   elements: str
   sample: ["net.ipv4.ip_forward: expected 1, seen 0"]
 again:
-  description: Why the host could not say yes yet, such as a member that it has not seen alive, or an election. Nothing was done. Ask for what is next again.
-  returned: when the host could not see enough, or is busy
+  description: Why the step must be retried, such as a member that is not yet healthy, or an election. Nothing changed. Request the next steps again.
+  returned: when the host lacks observations, or is busy
   type: str
 refusal:
   description: The guard's refusal, as data.
   returned: when the host refused
   type: dict
 progress:
-  description: What the host said on the way.
-  returned: when it said anything
+  description: Progress messages from the host.
+  returned: when the host printed any
   type: list
   elements: str
 """
@@ -93,7 +93,7 @@ def ended(differences):
 def understood(answer, what, said):
     """The result that an answer of the host means, and whether the task fails. `said` is what it told people."""
     if not isinstance(answer, dict) or len(answer) != 1:
-        return {"msg": "%s: the host's answer is none: %.200r" % (what, answer)}, True
+        return {"msg": "%s: the host's response is invalid: %.200r" % (what, answer)}, True
     ((kind, value),) = answer.items()
     if kind == "outcome":
         return ended(value["changed"]), False
@@ -142,7 +142,7 @@ def main():
     try:
         answer = json.loads(out)
     except ValueError:
-        module.fail_json(msg="%s: the host's answer is no JSON: %.200r" % (what, out))
+        module.fail_json(msg="%s: the host's response is not JSON: %.200r" % (what, out))
     result, fails = understood(answer, what, progress[-1] if progress else "")
     if progress:
         result["progress"] = progress

@@ -1,5 +1,5 @@
 ---
-- name: "Act on the next step of this pod network: {{ cni_step.what }}"
+- name: "Run the next step of this pod network: {{ cni_step.what }}"
   quorate.cluster.node:
     what: "{{ cni_step.what }}"
     binary: "{{ cni_step.binary }}"

@@ -1,9 +1,9 @@
 ---
 argument_specs:
   main:
-    short_description: "Runs the balancer, and lets it forward to those apiservers alone that were seen ready"
+    short_description: "Runs the load balancer, which forwards only to ready API servers"
     description:
-      - Acts on one step of this host, as C(quorate requests) makes it. The host itself decides whether it is done.
+      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
     options:
       loadbalancer_step:
         description: The step.
@@ -24,11 +24,11 @@ argument_specs:
             type: str
             required: true
           because:
-            description: Why it is wanted.
+            description: Why the step is needed.
             type: str
             required: true
           differences:
-            description: What differs from it on this host.
+            description: Differences from the desired state on this host.
             type: list
             elements: str
             required: true
@@ -40,6 +40,6 @@ argument_specs:
             description: The request with its ticket. Absent in check mode.
             type: dict
       loadbalancer_port:
-        description: Where the balancer listens.
+        description: The load balancer's port.
         type: int
         default: 6443

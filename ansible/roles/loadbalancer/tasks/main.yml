@@ -1,5 +1,5 @@
 ---
-- name: "Act on the next step of this balancer: {{ loadbalancer_step.what }}"
+- name: "Run the next step of this load balancer: {{ loadbalancer_step.what }}"
   quorate.cluster.node:
     what: "{{ loadbalancer_step.what }}"
     binary: "{{ loadbalancer_step.binary }}"

@@ -1,9 +1,9 @@
 ---
 argument_specs:
   main:
-    short_description: "Brings a control plane host one step further: authorities, certificates, etcd, the apiserver and its neighbours, membership"
+    short_description: "Runs one step on a control-plane node: CAs, certificates, etcd, control-plane components, membership"
     description:
-      - Acts on one step of this host, as C(quorate requests) makes it. The host itself decides whether it is done.
+      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
     options:
       master_step:
         description: The step.
@@ -24,11 +24,11 @@ argument_specs:
             type: str
             required: true
           because:
-            description: Why it is wanted.
+            description: Why the step is needed.
             type: str
             required: true
           differences:
-            description: What differs from it on this host.
+            description: Differences from the desired state on this host.
             type: list
             elements: str
             required: true

@@ -1,5 +1,5 @@
 ---
-- name: "Act on the next step of this control-plane node: {{ master_step.what }}"
+- name: "Run the next step of this control-plane node: {{ master_step.what }}"
   quorate.cluster.node:
     what: "{{ master_step.what }}"
     binary: "{{ master_step.binary }}"

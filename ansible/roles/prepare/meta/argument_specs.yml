@@ -1,10 +1,10 @@
 ---
 argument_specs:
   main:
-    short_description: "Marks a host, sets its kernel settings and names, and puts containerd, the kubelet, kubeadm and images on it"
+    short_description: "Sets a host's ownership marker, kernel settings and names, and installs containerd, the kubelet, kubeadm and images"
     description:
-      - Acts on one step of this host, as C(quorate requests) makes it. The host itself decides whether it is done.
-      - Programs come from the bundle or from packages, as C(components.source) of the cluster file says.
+      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
+      - Programs come from the bundle or from packages, depending on C(components.source) in the cluster file.
     options:
       prepare_step:
         description: The step.
@@ -25,11 +25,11 @@ argument_specs:
             type: str
             required: true
           because:
-            description: Why it is wanted.
+            description: Why the step is needed.
             type: str
             required: true
           differences:
-            description: What differs from it on this host.
+            description: Differences from the desired state on this host.
             type: list
             elements: str
             required: true

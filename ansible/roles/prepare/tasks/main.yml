@@ -1,5 +1,5 @@
 ---
-- name: "Act on the next step of this host: {{ prepare_step.what }}"
+- name: "Run the next step of this host: {{ prepare_step.what }}"
   quorate.cluster.node:
     what: "{{ prepare_step.what }}"
     binary: "{{ prepare_step.binary }}"

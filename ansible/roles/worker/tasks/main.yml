@@ -1,5 +1,5 @@
 ---
-- name: "Act on the next step of this worker: {{ worker_step.what }}"
+- name: "Run the next step of this worker: {{ worker_step.what }}"
   quorate.cluster.node:
     what: "{{ worker_step.what }}"
     binary: "{{ worker_step.binary }}"
