@@ -16,7 +16,7 @@ pub const KUBERNETES: &str = "1.35.4";
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("xtask lies in the repository")
+        .expect("xtask is in the repository")
         .to_path_buf()
 }
 

@@ -77,7 +77,7 @@ pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
         if !is_run {
             findings.extend(unread(&page).map(|number| {
                 format!(
-                    "{}:{number}: no test reads this page: say `not-run=WHY` at the fence",
+                    "{}:{number}: no test reads this page: add `not-run=WHY` to the code fence",
                     path.display()
                 )
             }));
@@ -145,12 +145,12 @@ impl Runners {
                     .find(|command| !self.ci.iter().any(|line| line == command))
                     .map(|command| format!("`.ci/run` does not run `{command}`")),
                 [one] => self.unknown(one),
-                _ => Some("nobody runs this block: say `process`, `ci`, `live=CASE`, `terraform=STORY`, `play` or `not-run=WHY` at its fence".into()),
+                _ => Some("no test runs this block: add `process`, `ci`, `live=CASE`, `terraform=STORY`, `play` or `not-run=WHY` to its code fence".into()),
             },
             _ if FILES.contains(&language) => match by[..] {
                 [one] if one.starts_with("part-of=") && !is_file => None,
                 [one] if is_file => self.unknown(one),
-                _ => Some("nobody takes this file: say for whose commands it is and its name, as in `live=CASE file=NAME`, or `part-of=PATH`".into()),
+                _ => Some("no test uses this file: name the test and the file, as in `live=CASE file=NAME`, or `part-of=PATH`".into()),
             },
             _ => None,
         }
@@ -173,9 +173,9 @@ impl Runners {
                 None
             }
             "not-run" => Some(
-                "say why nobody can run it, as in `not-run=needs-machines-of-AWS-itself`".into(),
+                "give the reason why no test can run it, as in `not-run=needs-machines-of-AWS-itself`".into(),
             ),
-            _ => Some(format!("nobody is called `{who}`")),
+            _ => Some(format!("unknown runner `{who}`")),
         }
     }
 }

@@ -149,7 +149,7 @@ impl FromStr for Shard {
             .and_then(|(number, of)| Some((number.parse().ok()?, of.parse().ok()?)));
         match parsed {
             Some((number, of)) if (1..=of).contains(&number) => Ok(Self { number, of }),
-            _ => Err("expected a part and how many there are, like 2/4".into()),
+            _ => Err("expected a shard and the number of shards, like 2/4".into()),
         }
     }
 }
@@ -236,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_failed_check_comes_with_its_details() {
-        let log = " 1.0 s  ok      a\nnoise\n 2.0 s  FAILED  b\n\nrefused: why\n 3.0 s  ok      c\n";
+        let log =
+            " 1.0 s  ok      a\nnoise\n 2.0 s  FAILED  b\n\nrefused: why\n 3.0 s  ok      c\n";
         assert_eq!(failed_checks(log), ["2.0 s  FAILED  b\nrefused: why"]);
     }
 

@@ -18,7 +18,7 @@ const PACKAGES: &[Package] = &[
     Package {
         name: "debootstrap",
         shows: "debootstrap",
-        why: "makes the system of local hosts",
+        why: "builds the base system of local hosts",
     },
     Package {
         name: "systemd-container",
@@ -28,7 +28,7 @@ const PACKAGES: &[Package] = &[
     Package {
         name: "nftables",
         shows: "nft",
-        why: "cuts and mends traffic; part of kube-proxy's image",
+        why: "blocks and restores traffic; part of kube-proxy's image",
     },
     Package {
         name: "iptables",
@@ -48,7 +48,7 @@ const PACKAGES: &[Package] = &[
     Package {
         name: "openssh-client",
         shows: "ssh",
-        why: "the way to every host",
+        why: "connects to hosts",
     },
     Package {
         name: "openssh-server",

@@ -100,7 +100,7 @@ fn announce() {
         &components,
         &format!("write {FILE}, unless there is one"),
         "quorate apply: three control-plane nodes, a worker, a load balancer (3 minutes, 2 of them for the first base system)",
-        "take the power of the etcd leader's host away, under load, and measure",
+        "power off the etcd leader's host under load, and measure the outage",
     ];
     for (number, step) in (1..).zip(steps) {
         eprintln!("{}", wrapped(&format!("  {number}. {step}"), 5));

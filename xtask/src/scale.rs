@@ -90,7 +90,7 @@ fn measure(nodes: u32, rounds: u16) -> Result<Measured> {
         );
         let text = String::from_utf8(output.stdout)?;
         let line = text.lines().rfind(|line| line.starts_with('{'));
-        let now: Measured = serde_json::from_str(line.context("the benchmark told nothing")?)?;
+        let now: Measured = serde_json::from_str(line.context("the benchmark printed no result")?)?;
         least = Some(match least {
             None => now,
             Some(before) => Measured {

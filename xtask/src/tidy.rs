@@ -108,7 +108,7 @@ pub fn run() -> Result<ExitCode> {
         eprintln!("tidy: {finding}");
     }
     if findings.is_empty() {
-        eprintln!("tidy: nothing to say");
+        eprintln!("tidy: no findings");
         return Ok(ExitCode::SUCCESS);
     }
     Ok(ExitCode::FAILURE)
@@ -167,12 +167,12 @@ fn arrows(findings: &mut Vec<String>) -> Result<()> {
             let other = dependency["name"].as_str().unwrap_or_default();
             if other.starts_with("quorate") && other != BASE && !allowed.contains(&other) {
                 findings.push(format!(
-                    "crate {name} depends on {other}; the design draws no such arrow"
+                    "crate {name} depends on {other}, which ARROWS does not allow"
                 ));
             }
             if name == "quorate-plan" && IMPURE.contains(&other) {
                 findings.push(format!(
-                    "quorate-plan depends on {other}: it decides and does nothing"
+                    "quorate-plan depends on {other}, but must not do I/O"
                 ));
             }
         }
@@ -204,7 +204,7 @@ fn names_and_lengths(files: &[PathBuf], findings: &mut Vec<String>) -> Result<()
                 .to_string_lossy();
             if EMPTY_NAMES.contains(&&*stem) {
                 findings.push(format!(
-                    "{}: `{stem}` says nothing about what is in it",
+                    "{}: `{stem}` does not describe the file's content",
                     path.display()
                 ));
             }
@@ -214,7 +214,7 @@ fn names_and_lengths(files: &[PathBuf], findings: &mut Vec<String>) -> Result<()
             let lines = text.lines().count();
             if lines > LINES_MAX {
                 findings.push(format!(
-                    "{}: {lines} lines; is it one thing?",
+                    "{}: {lines} lines; the limit is {LINES_MAX}",
                     path.display()
                 ));
             }
