@@ -543,7 +543,7 @@ def existing_vpc(run):
     code, output = folder.try_terraform("plan", *folder.given(private_subnet_ids=swapped))
     run.that(code == 1 and "was expected in" in output, "a subnet in the wrong zone is refused", output[-500:])
     code, output = folder.try_terraform("plan", *folder.given(api_cidrs={"all": "0.0.0.0/0"}))
-    run.that(code == 1 and "Everything (/0) is no list" in output, "an endpoint for the whole internet is refused", output[-500:])
+    run.that(code == 1 and "A /0 is not allowed" in output, "an endpoint for the whole internet is refused", output[-500:])
 
     folder.apply()
     run.no_changes(folder)

@@ -324,8 +324,7 @@ async fn what_anybody_could_want_back_is_refused() {
     host.refuses("ext4 with the label `photos`").await;
     // With its magic number wiped, no tool recognises the file system, but its data still exists.
     host.on_device("wipefs", &["-q", "--all"]);
-    host.refuses("bytes of something that nothing here knows")
-        .await;
+    host.refuses("unrecognized data").await;
     host.run(
         "dd",
         &[

@@ -344,7 +344,7 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(seen.device, "/dev/xvdf");
-        assert!(seen.hides && seen.obstacle().unwrap().contains("no block device"));
+        assert!(seen.hides && seen.obstacle().unwrap().contains("not a block device"));
     }
 
     /// systemd itself parses the units without a warning.

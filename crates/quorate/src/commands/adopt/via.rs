@@ -246,7 +246,7 @@ mod tests {
             (
                 vec![node("cp1", Some(MASTERS[0]), &[])],
                 version(),
-                "InternalIP of IPv4 on node cp1",
+                "IPv4 InternalIP on node cp1",
             ),
             (
                 vec![node("a\u{1b}[2J", None, &own("10.0.0.1"))],
