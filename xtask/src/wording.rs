@@ -31,16 +31,19 @@ const RETIRED: &[&str] = &[
     "taken back",
 ];
 
-/// Searches the expected output of tests, and the pages that are generated from the program's texts.
+/// Searches the expected output of tests, the pages that are generated from the program's texts, the runbooks and Terraform's error messages.
 ///
 /// # Errors
 /// If a file cannot be read.
 pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
     let mut findings = Vec::new();
-    for path in files.iter().filter(|path| is_output(path)) {
+    for path in files {
+        let Some(kind) = Kind::of(path) else {
+            continue;
+        };
         let text = std::fs::read_to_string(build::root().join(path))?;
         for (number, line) in (1..).zip(text.lines()) {
-            if let Some(term) = retired(line) {
+            if let Some(term) = kind.visible(line).and_then(retired) {
                 findings.push(format!(
                     "{}:{number}: users read `{term}`; docs/glossary.md has the common term",
                     path.display()
@@ -49,6 +52,43 @@ pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
         }
     }
     Ok(findings)
+}
+
+/// A kind of file that contains text for users.
+#[derive(Clone, Copy)]
+enum Kind {
+    Output,
+    Diagnostics,
+    Runbook,
+    Terraform,
+}
+
+impl Kind {
+    fn of(path: &Path) -> Option<Self> {
+        match path.extension()?.to_str()? {
+            "txt" if path.starts_with("crates/quorate-plan/tests/bad") => Some(Self::Diagnostics),
+            "md" if path.starts_with("docs/runbooks") => Some(Self::Runbook),
+            "tf" if path.starts_with("terraform") => Some(Self::Terraform),
+            _ => is_output(path).then_some(Self::Output),
+        }
+    }
+
+    /// The part of a line that is checked.
+    fn visible(self, line: &str) -> Option<&str> {
+        match self {
+            Self::Output => Some(line),
+            Self::Diagnostics => (!quotes_input(line)).then_some(line),
+            // In Markdown these signs start a heading or a quotation, not a comment or a command.
+            Self::Runbook => Some(line.trim_start_matches(['#', '>', ' '])),
+            Self::Terraform => line.trim_start().strip_prefix("error_message"),
+        }
+    }
+}
+
+/// Whether a line of a diagnostic quotes the cluster file, as in `3 | name: demo`.
+fn quotes_input(line: &str) -> bool {
+    line.split_once('|')
+        .is_some_and(|(number, _)| number.trim().parse::<usize>().is_ok())
 }
 
 fn is_output(path: &Path) -> bool {
@@ -98,5 +138,21 @@ mod tests {
         assert_eq!(retired("refused[joiner-differs]: cp-2 differs"), None);
         assert_eq!(retired("quorate init --masters 5"), None);
         assert_eq!(retired("# Somebody else's master"), None);
+    }
+
+    #[test]
+    fn only_text_for_users_is_checked() {
+        let found =
+            |path: &str, line: &str| Kind::of(Path::new(path))?.visible(line).and_then(retired);
+        let bad = "crates/quorate-plan/tests/bad/a.txt";
+        assert_eq!(found(bad, " 3 | on: masters"), None);
+        assert_eq!(found(bad, "   | ^^ one master"), Some("master"));
+        assert_eq!(found("docs/runbooks/a.md", "# A master"), Some("master"));
+        let module = "terraform/modules/a/main.tf";
+        assert_eq!(found(module, r#"  description = "A master""#), None);
+        assert_eq!(
+            found(module, r#"  error_message = "A master""#),
+            Some("master")
+        );
     }
 }
