@@ -70,7 +70,8 @@ impl Infra for Machines {
 pub(crate) fn given(what: &InfraState) -> InfraError {
     InfraError {
         what: format!("making {}", what.node()),
-        detail: "expected a provider that creates machines, seen one for existing hosts".into(),
+        detail: "expected a provider that creates machines, seen one that is given existing hosts"
+            .into(),
     }
 }
 

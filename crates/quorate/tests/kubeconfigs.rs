@@ -255,7 +255,7 @@ fn a_cluster_file_that_is_rejected_is_not_left_behind() {
         let output = quorate(folder.path(), &line.split_whitespace().collect::<Vec<_>>());
         assert_eq!(output.status.code(), Some(2));
         assert!(
-            said(&output).contains("have one address, 10.0.0.11"),
+            said(&output).contains("have the same address, 10.0.0.11"),
             "{}",
             said(&output)
         );
