@@ -149,7 +149,7 @@ impl FromStr for Shard {
             .and_then(|(number, of)| Some((number.parse().ok()?, of.parse().ok()?)));
         match parsed {
             Some((number, of)) if (1..=of).contains(&number) => Ok(Self { number, of }),
-            _ => Err("expected a part and how many there are, like 2/4".into()),
+            _ => Err("expected a shard and the number of shards, like 2/4".into()),
         }
     }
 }
