@@ -1,6 +1,6 @@
 //! Backups under load, a restore, and the loss of two and of all three control-plane nodes. kubectl and etcdctl check the results.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context, Result};
 use quorate_testkit::conform::Happened;
@@ -12,7 +12,7 @@ use crate::{
     load::Load,
     masters::Masters,
     pages::{self, Reading},
-    stage::{Stage, said},
+    stage::{Stage, finish, said},
 };
 
 const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
@@ -39,6 +39,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         },
     )?;
     load.finish(stage, &parts)?;
+    monitored(stage, file)?;
 
     kubectl(stage, "delete secret saved")?;
     let newer = write(stage, "newer")?;
@@ -141,6 +142,35 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     stage.tell("live-disaster", Happened::ByHand);
     stage.succeed(&["replace", "cp-3", "--yes", "-f", file])?;
     cluster.judge(stage, &NODES)
+}
+
+/// The timer starts a backup by itself, and promtool accepts its metrics and the alert rules.
+fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
+    const FOLDER: &str = "/var/lib/prometheus/node-exporter";
+    let soon = format!("set -e; d=/run/systemd/system/quorate-backup.timer.d; mkdir -p {FOLDER} $d
+         printf '[Timer]\\nOnCalendar=%s\\nRandomizedDelaySec=0\\nAccuracySec=1\\n' \"$(date -d +10sec '+%F %T')\" >$d/soon.conf
+         systemctl daemon-reload; systemctl restart quorate-backup.timer
+         timeout 120 sh -c 'until cat {FOLDER}/quorate-backup.prom 2>/dev/null; do sleep 1; done'");
+    let metrics = stage.on_host(file, "cp-2", &soon)?;
+    stage.check(
+        "the timer has taken another backup",
+        metrics.contains("\nquorate_backup_last_failed 0\n")
+            && !metrics.contains("\nquorate_backup_stored 1\n"),
+    );
+    fs::write(stage.directory.join("metrics"), metrics)?;
+    let script = r#"set -e; apt-get update -q; apt-get download prometheus; dpkg-deb -x prometheus_*.deb .
+        usr/bin/promtool check metrics <metrics; usr/bin/promtool test rules "$0""#;
+    let mut promtool = Command::new("sh");
+    promtool
+        .args(["-c", script])
+        .arg(fs::canonicalize("monitoring/alerts.test.yaml")?);
+    let output = finish(promtool.current_dir(&stage.directory))?;
+    stage.check(
+        "promtool accepts the metrics and the alert rules",
+        output.status.success(),
+    );
+    stage.say(&String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 /// Takes a backup, and returns its path.

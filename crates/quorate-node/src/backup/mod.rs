@@ -3,6 +3,7 @@
 
 mod describe;
 pub(crate) mod files;
+pub(crate) mod metrics;
 pub(crate) mod programs;
 pub(crate) mod scheduled;
 pub(crate) mod snapshot;

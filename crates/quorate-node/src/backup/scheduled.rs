@@ -50,6 +50,12 @@ pub async fn run_scheduled(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), Acti
             0o600,
         ),
     };
+    if let Err(error) = super::metrics::update(paths) {
+        say(&format!(
+            "metrics were not written: {}",
+            shown::chain(&error)
+        ));
+    }
     result.and(recorded.map_err(Into::into))
 }
 

@@ -73,5 +73,6 @@ pub(super) async fn remove(work: &Work<'_>) -> Result<(), ActionError> {
         work.systemctl(&["daemon-reload"]).await?;
     }
     durable::remove(&paths.state(FAILURE))?;
-    Ok(durable::remove(&paths.state(SCHEDULE))?)
+    durable::remove(&paths.state(SCHEDULE))?;
+    Ok(crate::backup::metrics::update(paths)?)
 }
