@@ -145,7 +145,7 @@ const CASES: &[Case] = &[
         full: true,
         budget_s: 480,
         kubernetes: None,
-        about: "under load: etcd gets measured timers, and a replaced node inherits them",
+        about: "under load: etcd gets short timers, and a replaced node inherits them",
         run: tune::run,
     },
     Case {

@@ -1,4 +1,4 @@
-//! A running cluster gets measured timers and a short leader lease. The benchmark compares failovers before and after.
+//! A running cluster gets short etcd timers and a short leader lease. The benchmark compares failovers before and after.
 
 use std::{
     fs,
@@ -47,21 +47,22 @@ fn create(stage: &mut Stage) -> Result<(String, Api)> {
 
 fn tune(stage: &mut Stage, file: &str, api: &Api) -> Result<()> {
     let text = fs::read_to_string(file)?.replace("count: 3", "count: 3, leaderLeaseSeconds: 6");
-    fs::write(file, text + "etcd: { timers: auto }\n")?;
+    fs::write(file, format!("{text}etcd: {{ timers: auto }}\n"))?;
     let load = Load::start(&api.kubeconfig)?;
-    stage.wait(
-        "`status` asks for `tune`",
-        Duration::from_secs(300),
-        |stage| {
-            std::thread::sleep(Duration::from_secs(3));
-            stage
-                .quorate(&["status", "-f", file])
-                .is_ok_and(|status| said(&status).contains("`quorate tune` applies"))
-        },
-    );
+    stage.wait("`auto` derives timers", Duration::from_secs(300), |stage| {
+        std::thread::sleep(Duration::from_secs(3));
+        stage
+            .quorate(&["tune", "--plan-only", "-f", file])
+            .is_ok_and(|plan| said(&plan).contains("--election-timeout="))
+    });
+    // These are its shortest ones. On a busy machine it chooses longer ones.
+    fs::write(
+        file,
+        text + "etcd: { timers: { heartbeatMs: 40, electionMs: 400 } }\n",
+    )?;
     let parts = [("tuning", load.now())];
     let tuned = stage.succeed(&["tune", "--yes", "-f", file])?;
-    stage.say(&String::from_utf8_lossy(&tuned.stdout));
+    stage.say(&said(&tuned));
     load.finish(stage, &parts)?;
     all_are_tuned(stage, file)
 }

@@ -1,10 +1,14 @@
 //! Sets timers in the static pod manifests, and waits until the kubelet has replaced their pods.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use quorate_plan::{Permit, state};
+use tokio::net::TcpStream;
 
-use super::{ANSWER_WITHIN, Act, Work, required};
+use super::{ANSWER_WITHIN, Act, Work, apiserver, required};
 use crate::{
     clients, containers,
     durable::{self, FileError},
@@ -48,8 +52,27 @@ impl Act for state::Tuned {
             changes.push((file, new));
         }
         durable::write_json(&record, &replaced)?;
+        let restarts_etcd = changes
+            .iter()
+            .any(|(file, _)| *file == work.paths.manifest("etcd"));
+        if restarts_etcd {
+            // It sends its remaining clients to the other API servers. They would otherwise wait for this etcd.
+            let old = signal_api_server(work, "SIGTERM").await?;
+            wait_until_closed(work, "the API server", apiserver(&self.node), &old).await?;
+        }
         for (file, new) in changes {
             durable::write(&file, new.as_bytes(), 0o600)?;
+        }
+        if restarts_etcd {
+            wait_until_closed(
+                work,
+                "etcd",
+                ([127, 0, 0, 1], 2379).into(),
+                &replaced["etcd"].1,
+            )
+            .await?;
+            // Its watches would keep etcd from stopping for 30 s. The kubelet starts it again.
+            signal_api_server(work, "SIGKILL").await?;
         }
         for (pod, (old_digest, old)) in &replaced {
             let has_changed = digest(&read(work, pod)?) != *old_digest;
@@ -74,6 +97,36 @@ impl Act for state::Tuned {
         .await?;
         Ok(durable::remove(&record)?)
     }
+}
+
+async fn signal_api_server(work: &Work<'_>, signal: &str) -> Result<BTreeSet<String>, ActionError> {
+    // Other clusters' API servers may run as pods on this node.
+    let own = &running(work, "kube-apiserver").await?
+        & &containers::of(work.tools, "kube-apiserver").await?;
+    for id in &own {
+        // It may have ended at this moment.
+        let _ = containers::signal(work.tools, id, signal).await;
+    }
+    Ok(own)
+}
+
+/// Waits until these containers no longer listen at an address.
+async fn wait_until_closed(
+    work: &Work<'_>,
+    name: &str,
+    address: SocketAddr,
+    old: &BTreeSet<String>,
+) -> Result<(), ActionError> {
+    work.wait(&format!("{name} to stop"), || async {
+        let running = containers::running(work.tools)
+            .await
+            .map_err(|error| shown::chain(&error))?;
+        match running.is_disjoint(old) || TcpStream::connect(address).await.is_err() {
+            true => Ok(()),
+            false => Err("it still accepts connections".to_owned()),
+        }
+    })
+    .await
 }
 
 fn read(work: &Work<'_>, pod: &str) -> Result<String, FileError> {
