@@ -37,7 +37,7 @@ enum Name {
     Scale,
     /// Compare the load balancer with HAProxy, nginx and Envoy: failover, CPU time, latency, memory.
     Lb,
-    /// Count their false failovers in an hour on overloaded cores.
+    /// Count their false failovers on overloaded cores, for 12 minutes per round.
     LbSoak,
     /// Power off leaders, with default and with tuned timers: the gap in writes, and the time until a new pod runs.
     Failover,

@@ -20,7 +20,8 @@ use crate::{
 const WARM_UP: Duration = Duration::from_secs(12);
 /// The time between the requests of a client, and so the resolution.
 const PAUSE: Duration = Duration::from_millis(3);
-const SOAK: Duration = Duration::from_secs(3600);
+/// The default of five rounds is an hour.
+const SOAK_PER_ROUND: Duration = Duration::from_secs(720);
 const BUSY_THREADS: usize = 24;
 
 const FAULTS: [(Fault, [&str; 2]); 3] = [
@@ -121,7 +122,7 @@ fn gap_ms(address: SocketAddr, mut kept: Option<Client>, injected: &AtomicBool) 
     longest.as_secs_f64() * 1e3
 }
 
-/// Overloads both cores for an hour, and counts reset connections to healthy backends. Then measures real failovers under the same load.
+/// Overloads both cores, and counts reset connections to healthy backends. Then measures real failovers under the same load.
 pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
     let proxies = start_all(lab)?;
     let mut clients = Vec::new();
@@ -140,13 +141,13 @@ pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
             }
         });
     }
-    let start = Instant::now();
-    for burst in (0..).take_while(|_| start.elapsed() < SOAK) {
+    let (start, duration) = (Instant::now(), SOAK_PER_ROUND * u32::try_from(rounds)?);
+    for burst in (0..).take_while(|_| start.elapsed() < duration) {
         if burst % 200 == 0 {
             eprintln!(
                 "soak: {} of {} s",
                 start.elapsed().as_secs(),
-                SOAK.as_secs()
+                duration.as_secs()
             );
         }
         lab.set(burst % BACKENDS, Fault::Frozen, true)?;
@@ -169,7 +170,7 @@ pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
             of_one.iter().map(|one| one.3).sum::<u32>(),
         );
         eprintln!("{}: {resets} false failovers", kind.name());
-        table.add("F5 false failovers in an hour", kind, resets.into());
+        table.add("F5 false failovers", kind, resets.into());
     }
     drop(clients);
     faults(lab, &proxies, rounds, table)
