@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::schedule::BackupSummary;
 use crate::{
     NodeName,
-    observation::{KubeadmConfig, Manifest},
+    kubeadm_output::{KubeadmConfig, Manifest},
     schedule::BackupSchedule,
 };
 

@@ -28,6 +28,7 @@ pub mod inheritance;
 pub mod intent;
 pub mod interruption;
 pub mod kubeadm;
+mod kubeadm_output;
 pub mod lint;
 pub mod name;
 pub mod next;

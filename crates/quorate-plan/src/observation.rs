@@ -38,9 +38,13 @@ use crate::{
     spec::EtcdDevice,
 };
 
-pub use crate::{address::EndpointName, cgroup::Cgroup};
+pub use crate::{
+    address::EndpointName,
+    cgroup::Cgroup,
+    kubeadm_output::{KubeadmConfig, Manifest},
+};
 pub use balancer::Balancer;
-pub use cluster::{ApiView, ClusterDns, EtcdView, KubeadmConfig, Member, Node, Workload, alarm_of};
+pub use cluster::{ApiView, ClusterDns, EtcdView, Member, Node, Workload, alarm_of};
 pub use conversion::{
     ApiConversion, Backup, Caller, ConversionLook, HostConversion, KeptObjects, LARGE_PACKETS_LOST,
     Receipt, Snapshot, Stored,
@@ -525,36 +529,6 @@ pub struct Certificate {
     pub not_after: i64,
     /// Subject alternative names, DNS and IP.
     pub sans: BTreeSet<String>,
-}
-
-/// A static pod's manifest.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Manifest {
-    /// The first container's image.
-    pub image: String,
-    /// Its flags, in order: `--name=value`.
-    pub flags: Vec<String>,
-    /// Host paths that are mounted into it.
-    pub mounts: BTreeSet<String>,
-    /// Files on the host that its flags name and that an administrator has written, such as an audit policy. Each path has the SHA-256 in hex, or
-    /// what is there instead of a file. Files that kubeadm issues for each host, and files that the component writes itself, are not included.
-    #[serde(default)]
-    pub files: BTreeMap<String, String>,
-    /// Environment variables that configure its proxy. A user and password in them were not read: see [`crate::secrets`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub proxies: BTreeMap<String, String>,
-}
-
-impl Manifest {
-    /// The value of `--name=`. If the flag is repeated, the last one counts.
-    pub fn flag(&self, name: &str) -> Option<&str> {
-        self.flags.iter().rev().find_map(|flag| {
-            flag.strip_prefix("--")?
-                .strip_prefix(name)?
-                .strip_prefix('=')
-        })
-    }
 }
 
 /// etcd's data on a host.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{ApiConversion, Readyz};
 use crate::{
     MemberId, NodeName,
-    adopted::Adopted,
+    kubeadm_output::KubeadmConfig,
     seen::{Missing, Seen},
 };
 
@@ -231,20 +231,6 @@ impl Node {
     pub fn lacks_network(&self) -> bool {
         self.reason.contains("network not ready")
     }
-}
-
-/// The relevant parts of the `kubeadm-config` ConfigMap.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct KubeadmConfig {
-    /// `kubernetesVersion`, without `v`.
-    pub kubernetes: String,
-    /// `controlPlaneEndpoint`. Empty if there is none.
-    pub endpoint: String,
-    /// The complete ClusterConfiguration and the kubelets' configuration, for clusters that another tool created or that are checked for a
-    /// conversion. `None`: Quorate created the cluster, and renders the configuration from the cluster file.
-    #[serde(default)]
-    pub adopted: Option<Box<Adopted>>,
 }
 
 /// A DaemonSet or Deployment.
