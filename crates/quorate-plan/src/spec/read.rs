@@ -435,6 +435,7 @@ mod tests {
                 "the cluster file" => &schema,
                 "a host" => &schema["$defs"]["Host"],
                 "endpoint.balancer" => &schema["$defs"]["Balancer"],
+                "etcd.timers" => &schema["$defs"]["EtcdTimers"]["oneOf"][2],
                 // The schema generator writes required groups inline.
                 name @ "provider" => &schema["properties"][name],
                 name => {
