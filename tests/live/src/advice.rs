@@ -411,7 +411,7 @@ fn large_packets(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
         hosts.holds(from, &ping.replace(&format!("-s {printed}"), &once))
     });
     let mtu = answered.context("no ping is answered")? + headers;
-    ensure!(mtu == PATH_MTU, "the advice leads to an MTU of {mtu}");
+    ensure!(mtu == PATH_MTU, "the advice gives an MTU of {mtu}");
     for host in [from, to] {
         hosts.run(host, &format!("ip link set dev {device} mtu {mtu}"))?;
     }
