@@ -8,14 +8,16 @@ use sha2::{Digest as _, Sha256};
 
 /// Describes this process as the operator of the run with this ID.
 ///
-/// The names are for people, and for recognizing the same operator later. A user without an entry in the password database is shown by number, a
+/// The names are for people, and for recognizing the same operator later. A user who is not in `/etc/passwd` is shown by `USER` or by number, a
 /// machine whose name cannot be read as `unknown`.
 pub fn operator(run: &str) -> Operator {
     let uid = nix::unistd::getuid();
     let user = nix::unistd::User::from_uid(uid)
         .ok()
         .flatten()
-        .map_or_else(|| format!("uid {uid}"), |user| user.name);
+        .map(|user| user.name)
+        .or_else(|| std::env::var("USER").ok().filter(|name| !name.is_empty()))
+        .unwrap_or_else(|| format!("uid {uid}"));
     let machine = nix::unistd::gethostname().map_or_else(
         |_| "unknown".into(),
         |name| name.to_string_lossy().into_owned(),

@@ -1,7 +1,10 @@
-//! Starts the command line. All code is in the library.
+//! Starts the command line. All commands are in the library.
+
+mod name_service;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    name_service::use_built_in_sources();
     quorate::run(std::env::args_os())
 }
