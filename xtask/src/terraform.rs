@@ -208,6 +208,14 @@ pub fn for_live(
     })
 }
 
+/// Installs moto, and returns the environment variable with its path.
+///
+/// # Errors
+/// If it cannot be installed.
+pub fn moto(progress: &mut Progress) -> Result<Vec<(&'static str, PathBuf)>> {
+    tools(progress, &TOOLS[..1], true)
+}
+
 /// Installs these tools, except those whose environment variable is already set. If a tool cannot be installed, the scripts search the PATH, and
 /// report what is missing.
 fn tools(

@@ -39,6 +39,9 @@ const PLAYS: [&str; 3] = ["ansible", "ansible-convert", "ansible-packages"];
 /// The live case that needs Terraform.
 const TERRAFORM: &str = "convert-terraform";
 
+/// The live case that needs a stand-in for S3.
+const S3: &str = "offsite";
+
 /// Options of the tests.
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -158,6 +161,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         2 + versions.len()
             + if rest { steps } else { 2 * usize::from(plays) }
             + terraform::STEPS_FOR_LIVE * usize::from(modules)
+            + cases.iter().filter(|case| case.name == S3).count()
             + live::steps(&cases),
     );
     test.packages()?;
@@ -423,7 +427,10 @@ impl Test<'_> {
                 Err(_) => &[][..],
                 Ok(terraform) => terraform,
             };
-            let tools = [&self.plays, terraform].concat();
+            let mut tools = [&self.plays, terraform].concat();
+            if case.name == S3 {
+                tools.extend(terraform::moto(&mut self.progress)?);
+            }
             if let Some(why) = self.does_not_fit(case) {
                 self.leave_out(case, "cut", why);
                 continue;

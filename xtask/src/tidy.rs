@@ -18,7 +18,7 @@ const BASE: &str = "quorate-base";
 const ARROWS: &[(&str, &[&str])] = &[
     (BASE, &[]),
     ("quorate-plan", &[]),
-    ("quorate-backup", &["quorate-plan"]),
+    ("quorate-backup", &["quorate-plan", "quorate-aws"]),
     ("quorate-etcd", &[]),
     ("quorate-kube", &[]),
     ("quorate-http", &[]),

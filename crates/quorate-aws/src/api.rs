@@ -23,7 +23,7 @@ use crate::xml::{Unfit, Xml};
 use quorate_http::{Answer, Ask, Authorities, Dial, Http, HttpError, server};
 
 /// The variable that names a file with CA certificates.
-const CA_OPTION: &str = "AWS_CA_BUNDLE";
+pub(crate) const CA_OPTION: &str = "AWS_CA_BUNDLE";
 
 /// The most pages of a list that are read. The lists of a control plane's account are shorter. A longer list means that the service never ends it.
 const PAGES_MAX: usize = 100;
@@ -50,8 +50,8 @@ pub struct Options {
 /// A server that replaces AWS, and the key for it.
 #[derive(Debug, Clone)]
 pub struct StandIn {
-    url: String,
-    credentials: Credentials,
+    pub(crate) url: String,
+    pub(crate) credentials: Credentials,
 }
 
 impl StandIn {
@@ -131,16 +131,7 @@ impl Aws {
             }
             None => {
                 let settings = Settings::read(profile.as_deref()).await?;
-                let authorities = settings.get(CA_OPTION, "ca_bundle", None);
-                let authorities = match authorities {
-                    Some(path) => Authorities::File {
-                        option: CA_OPTION,
-                        path: home_path(&path),
-                        text: None,
-                    },
-                    None => Authorities::System { option: CA_OPTION },
-                };
-                let http = Http::new(dial, authorities);
+                let http = Http::new(dial, authorities(&settings));
                 let region = match region {
                     Some(region) => region,
                     None => find_region(&settings, &http, &clock, within).await?,
@@ -379,7 +370,19 @@ impl Aws {
     }
 }
 
-async fn find_region(
+/// The CA certificates that verify AWS's servers.
+pub(crate) fn authorities(settings: &Settings) -> Authorities {
+    match settings.get(CA_OPTION, "ca_bundle", None) {
+        Some(path) => Authorities::File {
+            option: CA_OPTION,
+            path: home_path(&path),
+            text: None,
+        },
+        None => Authorities::System { option: CA_OPTION },
+    }
+}
+
+pub(crate) async fn find_region(
     settings: &Settings,
     http: &Http,
     clock: &SharedTimeSource,

@@ -42,11 +42,6 @@ impl Service {
             Service::Ec2 => "ec2",
         }
     }
-
-    /// The environment variable for its endpoint.
-    fn variable(self) -> String {
-        format!("AWS_ENDPOINT_URL_{}", self.id().to_ascii_uppercase())
-    }
 }
 
 /// A region such as `eu-central-1`. It becomes part of host names, so it can contain only lower-case letters, digits and dashes.
@@ -103,11 +98,22 @@ impl Region {
         service: Service,
         settings: &Settings,
     ) -> Result<Uri, RegionError> {
+        self.endpoint_of(service.id(), service.name(), settings)
+    }
+
+    /// Like [`Self::endpoint`], by a service's names in the configuration and in host names.
+    pub(crate) fn endpoint_of(
+        &self,
+        id: &str,
+        name: &str,
+        settings: &Settings,
+    ) -> Result<Uri, RegionError> {
+        let instead = || format!("AWS_ENDPOINT_URL_{}", id.to_ascii_uppercase());
         let is_true = |variable, key| {
             let value = settings.get(variable, key, None);
             value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         };
-        let said = settings.get("AWS_ENDPOINT_URL", "endpoint_url", Some(service.id()));
+        let said = settings.get("AWS_ENDPOINT_URL", "endpoint_url", Some(id));
         let ignored = is_true(
             "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
             "ignore_configured_endpoint_urls",
@@ -122,15 +128,15 @@ impl Region {
             if is_true(variable, key) {
                 return Err(RegionError::Kind {
                     variable,
-                    instead: service.variable(),
+                    instead: instead(),
                 });
             }
         }
         let suffix = self.suffix().ok_or_else(|| RegionError::Partition {
             region: self.0.clone(),
-            instead: service.variable(),
+            instead: instead(),
         })?;
-        endpoint(&format!("https://{}.{}.{suffix}", service.name(), self.0))
+        endpoint(&format!("https://{name}.{}.{suffix}", self.0))
     }
 }
 

@@ -1,4 +1,5 @@
-//! A small client for the parts of AWS that Quorate uses: load balancers and their targets (ELBv2), instances and security group rules (EC2).
+//! A small client for the parts of AWS that Quorate uses: load balancers and their targets (ELBv2), instances and security group rules (EC2), and
+//! buckets ([`open_bucket`]).
 //!
 //! Start at [`Aws`]. It has a region, credentials that AWS's own code finds, and one method for each call. A call has one deadline, which includes
 //! its retries. The client retries errors that AWS marks as temporary (throttling, 5xx) and connection failures. That is safe, because every call
@@ -15,6 +16,7 @@ mod endpoint;
 mod error;
 mod names;
 mod retry;
+mod s3;
 mod settings;
 mod xml;
 
@@ -30,4 +32,5 @@ pub use endpoint::{Arn, Region, RegionError, Service};
 pub use error::AwsError;
 pub use quorate_http::{Dial, HttpError, Phase, Stream};
 pub use retry::Retries;
+pub use s3::{BucketPlace, open_bucket};
 pub use settings::ProfileError;

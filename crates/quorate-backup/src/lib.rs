@@ -1,8 +1,9 @@
-//! Backups as files: the [`archive`] format, its encryption ([`keys`]), and a folder of archives with its retention ([`store`]). This crate talks to
-//! no cluster. `docs/reference/backup.md` describes the format.
+//! Backups as files: the [`archive`] format, its encryption ([`keys`]), and archives with their retention in a folder ([`store`]) or a
+//! [`bucket`]. This crate talks to no cluster. `docs/reference/backup.md` describes the format.
 
 pub mod age_header;
 pub mod archive;
+pub mod bucket;
 mod hashed;
 pub mod keys;
 pub mod store;

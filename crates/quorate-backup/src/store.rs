@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::Hashed;
 
 const ARCHIVE: &str = ".tar.zst.age";
-const RECORD: &str = ".json";
+pub(crate) const RECORD: &str = ".json";
 
 /// The record of an archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

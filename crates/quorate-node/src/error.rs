@@ -1,6 +1,6 @@
 //! Errors of actions. Start at [`ActionError`].
 
-use quorate_backup::{archive::ArchiveError, keys::KeyError};
+use quorate_backup::{archive::ArchiveError, bucket::BucketError, keys::KeyError};
 use quorate_etcd::{EndpointError, EtcdError};
 use quorate_kube::{ApplyError, KubeError, KubeconfigError};
 use quorate_plan::{Missing, Refusal};
@@ -50,6 +50,9 @@ pub enum ActionError {
     /// The backup of a restore could not be extracted.
     #[error("the backup did not arrive")]
     Archive(#[from] ArchiveError),
+    /// A scheduled backup did not reach its bucket.
+    #[error("it is saved on the node, but was not uploaded")]
+    Upload(#[source] BucketError),
     /// A secret from another host could not be opened.
     #[error(transparent)]
     Seal(#[from] SealError),

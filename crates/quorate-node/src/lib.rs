@@ -55,7 +55,9 @@ use quorate_base::utc;
 
 pub use backup::{
     scheduled::run_scheduled,
+    secrets::SecretsCheck,
     transfer::{receive_archive, send_archive},
+    trial::try_restore,
 };
 pub use durable::FileError;
 pub use frame::FrameError;

@@ -125,6 +125,7 @@ pub(crate) fn intent() -> Intent {
         goal: Goal::Converge,
         accepted: [].into(),
         retired: [].into(),
+        own_recipients: Vec::new(),
         whole: None,
     }
 }

@@ -132,7 +132,9 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
         }
     }
     let nearest_expiry = judge.expiry();
-    judge.problems.extend(backups::problems(intent, seen));
+    if !absent {
+        judge.problems.extend(backups::problems(intent, seen));
+    }
     let Judge {
         problems,
         mut unseen,

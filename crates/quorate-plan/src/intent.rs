@@ -40,6 +40,9 @@ pub struct Intent {
     /// that was applied last, or from the provider's inventory. They are observed too, and reset when they leave the cluster. A machine in the file
     /// is never taken from this list.
     pub retired: BTreeMap<NodeName, Machine>,
+    /// The age recipients of the operator's own key. Backups use them if neither the cluster file nor the nodes name any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub own_recipients: Vec<String>,
     /// Digest of the complete intent, if this is the short form that hosts store: see [`Intent::for_hosts`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<String>,
@@ -59,8 +62,8 @@ impl Intent {
             )
     }
 
-    /// Whether an operator with the intent `other` may finish this operation. Everything has to be equal except the machines that left the file,
-    /// which each operator's machine knows for itself.
+    /// Whether an operator with the intent `other` may finish this operation. Everything has to be equal except the machines that left the file
+    /// and the own key, which each operator's machine knows for itself.
     pub fn is_the_same_as(&self, other: &Self) -> bool {
         match (&self.whole, &other.whole) {
             (None, None) => self.lasting() == other.lasting(),
@@ -77,6 +80,7 @@ impl Intent {
             goal,
             accepted,
             retired: _,
+            own_recipients: _,
             whole: _,
         } = self;
         (spec, bundle, binary, goal, accepted)
@@ -98,6 +102,7 @@ impl Intent {
             goal,
             accepted,
             retired,
+            own_recipients,
             whole: _,
         } = self;
         let cni = match &spec.network.cni {
@@ -127,12 +132,14 @@ impl Intent {
                 packages: spec.packages.clone(),
                 installs_nothing: spec.installs_nothing,
                 timers: spec.timers,
+                backups: spec.backups.clone(),
             },
             bundle: bundle.clone(),
             binary: binary.clone(),
             goal: goal.clone(),
             accepted: accepted.clone(),
             retired: retired.clone(),
+            own_recipients: own_recipients.clone(),
             whole: Some(self.digest()),
         }
     }

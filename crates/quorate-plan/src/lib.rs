@@ -42,6 +42,7 @@ pub mod refusal;
 pub mod refusal_code;
 pub mod rehearsal;
 pub mod restore;
+pub mod s3_url;
 pub mod schedule;
 pub mod secrets;
 pub mod seen;

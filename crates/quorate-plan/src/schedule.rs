@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterName, NodeName};
+use crate::{ClusterName, NodeName, s3_url::S3Url};
 
 /// How each control-plane node takes and keeps its own backups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -14,8 +14,43 @@ pub struct BackupSchedule {
     pub every_hours: u8,
     /// How many intact backups a node keeps.
     pub keep: NonZeroU16,
-    /// The age recipients.
+    /// The age recipients. Only a cluster file may have none.
     pub recipients: Vec<String>,
+    /// Where each backup is uploaded to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3Url>,
+}
+
+impl Default for BackupSchedule {
+    fn default() -> Self {
+        Self {
+            every_hours: 12,
+            keep: NonZeroU16::new(5).expect("it is not zero"),
+            recipients: Vec::new(),
+            s3: None,
+        }
+    }
+}
+
+impl BackupSchedule {
+    /// The most backups that a node keeps. Every observation lists them.
+    pub const KEEP_MAX: u16 = 200;
+
+    /// Whether a timer can fire at this interval at the same hours of every day.
+    pub fn is_interval(hours: u8) -> bool {
+        24u8.is_multiple_of(hours)
+    }
+
+    /// Fills in missing recipients. Those of the nodes' `current` schedule come before the operator's `own`, so that another operator never replaces
+    /// the key by accident. `None`: there are none at all.
+    pub fn with_recipients(&self, current: Option<&Self>, own: &[String]) -> Option<Self> {
+        let current = current.map_or(&[][..], |current| &current.recipients);
+        let recipients = [&self.recipients, current, own];
+        Some(Self {
+            recipients: recipients.iter().find(|list| !list.is_empty())?.to_vec(),
+            ..self.clone()
+        })
+    }
 }
 
 /// The schedule on a host, with its results.

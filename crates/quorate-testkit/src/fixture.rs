@@ -202,6 +202,7 @@ impl Cluster {
             bundle: None,
             installs_nothing: false,
             timers: Default::default(),
+            backups: None,
             packages: None,
         }
     }
@@ -246,6 +247,7 @@ pub fn intent(spec: Spec) -> Intent {
         goal: Goal::Converge,
         accepted: BTreeSet::new(),
         retired: BTreeMap::new(),
+        own_recipients: Vec::new(),
         whole: None,
     }
 }

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use quorate_backup::keys::Identities;
+use quorate_backup::keys::{self, Identities};
 use quorate_base::file;
 use quorate_bundle::Bundle;
 use quorate_exec::{Backups, NodeBinary, RestoreSource};
@@ -129,6 +129,15 @@ impl ClusterFile {
         if let Some(packages) = &mut spec.packages {
             packages.key = public_key(&beside(&path, &packages.key_file))?;
         }
+        for recipient in spec.backups.iter().flat_map(|file| &file.recipients) {
+            keys::recipient(recipient).map_err(|error| {
+                Failure::doing(
+                    Exit::Usage,
+                    "`backups.recipients` has a typing error",
+                    &error,
+                )
+            })?;
+        }
         Ok(Self {
             path,
             spec,
@@ -203,10 +212,22 @@ impl ClusterFile {
             bundle,
             binary: own_binary()?.hash().to_owned(),
             retired: Known::read(&self.state())?.retired(&self.spec, &goal),
+            own_recipients: self.own_recipients(&goal)?,
             goal,
             accepted: BTreeSet::from_iter(accepted.iter().cloned()),
             whole: None,
         })
+    }
+
+    /// The recipients of this operator's key, if the goal may need them for the schedule of the file. A plan names them, so it creates the key.
+    fn own_recipients(&self, goal: &Goal) -> Result<Vec<String>, Failure> {
+        match &self.spec.backups {
+            Some(file) if file.recipients.is_empty() && *goal == Goal::Converge => {
+                own_identity(&self.directories)
+                    .map_err(|error| Failure::new(Exit::Unexpected, error))
+            }
+            Some(_) | None => Ok(Vec::new()),
+        }
     }
 
     fn no_bundle(&self) -> BundleRef {
@@ -233,6 +254,7 @@ impl ClusterFile {
             goal: Goal::Converge,
             accepted: BTreeSet::new(),
             retired: Known::read(&self.state())?.retired(&self.spec, &Goal::Converge),
+            own_recipients: Vec::new(),
             whole: None,
         })
     }

@@ -343,6 +343,7 @@ mod tests {
             binary: String::new(),
             goal,
             accepted: [].into(),
+            own_recipients: Vec::new(),
             whole: None,
         }
     }

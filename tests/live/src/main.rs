@@ -48,6 +48,7 @@ mod leaver;
 mod load;
 mod masters;
 mod nlb;
+mod offsite;
 mod ordinary;
 mod pages;
 mod programs;
@@ -171,6 +172,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "backups under load as in the guide, a restore, and a recovery after two of three control-plane nodes are lost",
         run: restore::run,
+    },
+    Case {
+        name: "offsite",
+        full: true,
+        budget_s: 360,
+        kubernetes: None,
+        about: "a new cluster schedules backups, uploads them with a write-only key, and is restored from the bucket; S3 is a stand-in",
+        run: offsite::run,
     },
     Case {
         name: "disaster",

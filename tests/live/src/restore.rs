@@ -15,7 +15,7 @@ use crate::{
     stage::{Stage, finish, said},
 };
 
-const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+pub const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 const CANARY: &str = "canary-5f1d0c";
 const WITHIN: Duration = Duration::from_secs(120);
 
@@ -195,7 +195,7 @@ fn kubectl(stage: &Stage, words: &str) -> Result<String> {
 }
 
 /// Creates a Secret and a Deployment. Returns a token of a service account.
-fn populate(stage: &Stage) -> Result<String> {
+pub fn populate(stage: &Stage) -> Result<String> {
     kubectl(
         stage,
         &format!("create secret generic saved --from-literal=key={CANARY}"),
@@ -208,7 +208,7 @@ fn populate(stage: &Stage) -> Result<String> {
 }
 
 /// Creates a ConfigMap, and returns its revision.
-fn write(stage: &Stage, name: &str) -> Result<u64> {
+pub fn write(stage: &Stage, name: &str) -> Result<u64> {
     let revision = kubectl(
         stage,
         &format!("create configmap {name} -o jsonpath={{.metadata.resourceVersion}}"),
@@ -221,7 +221,7 @@ fn exists(stage: &Stage, name: &str) -> Result<bool> {
 }
 
 /// Checks that Kubernetes has survived. `seen` is a revision from before the restore. Without the revision bump, the first two checks fail.
-fn restored(stage: &mut Stage, token: &str, seen: u64, replicas: u8) -> Result<()> {
+pub fn restored(stage: &mut Stage, token: &str, seen: u64, replicas: u8) -> Result<()> {
     let revision = write(stage, &format!("after-{seen}"))?;
     stage.check(
         &format!("revisions go on: {revision} after {seen}"),

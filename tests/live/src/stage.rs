@@ -257,7 +257,17 @@ impl Stage {
             &file,
         ])?;
         self.settle_in(subnet, &file)?;
+        self.without_backups(&file)?;
         Ok(file)
+    }
+
+    /// Removes the backup schedule from a cluster file. Every new node would take a backup, which few cases are about.
+    pub fn without_backups(&self, file: &str) -> Result<()> {
+        let file = self.directory.join(file);
+        let text = fs::read_to_string(&file)?;
+        let lines = text.split_inclusive('\n');
+        let rest: String = lines.filter(|line| !line.starts_with("backups:")).collect();
+        Ok(fs::write(file, rest)?)
     }
 
     /// Destroys the local hosts of this cluster at the end, however they are created.

@@ -45,6 +45,7 @@ pub(crate) fn intent() -> Intent {
         goal: Goal::Converge,
         accepted: BTreeSet::new(),
         retired: BTreeMap::new(),
+        own_recipients: Vec::new(),
         whole: None,
     }
 }

@@ -6,7 +6,7 @@ use prost::Message;
 use quorate_etcd::Client;
 use quorate_plan::{
     backup::{BackupDescription, BackupSummary},
-    observation::{HostReport, KubeadmConfig},
+    observation::{HostReport, KubeadmConfig, Manifest},
     rehearsal::FILES,
     state::ADOPTED,
 };
@@ -25,7 +25,7 @@ pub(super) async fn describe(
     let mut manifests = facts.manifests.get()?.clone();
     manifests.retain(|name, _| FILES.contains(&name.as_str()));
     let api = report.api.get().ok().and_then(Option::as_ref);
-    let prefix = flag_of(&manifests, "kube-apiserver", "etcd-prefix").unwrap_or("/registry");
+    let prefix = etcd_prefix(&manifests);
     // Only an API server can read ConfigMaps that are encrypted at rest.
     let from_api = || api?.kubeadm.get().ok()?.clone();
     let mut kubeadm = stored_config(restored, prefix)
@@ -81,6 +81,11 @@ pub(super) async fn describe(
             .and_then(|own| Some(own.as_ref()?.schedule.clone())),
         manifests,
     })
+}
+
+/// Where the API server stores its objects.
+pub(super) fn etcd_prefix(manifests: &BTreeMap<String, Manifest>) -> &str {
+    flag_of(manifests, "kube-apiserver", "etcd-prefix").unwrap_or("/registry")
 }
 
 async fn stored_config(etcd: &Client, prefix: &str) -> Result<Option<KubeadmConfig>, ActionError> {

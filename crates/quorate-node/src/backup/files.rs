@@ -146,7 +146,7 @@ pub(crate) fn put_back(paths: &Paths, extracted: &Path) -> Result<(), ActionErro
 }
 
 /// The keys of an EncryptionConfiguration, with their providers. Empty for any other file.
-fn encryption_keys(content: &[u8]) -> Vec<(String, Value)> {
+pub(super) fn encryption_keys(content: &[u8]) -> Vec<(String, Value)> {
     let text = String::from_utf8_lossy(content);
     if !text.contains("EncryptionConfiguration") {
         return Vec::new();

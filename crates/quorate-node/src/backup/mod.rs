@@ -1,11 +1,13 @@
 //! Backups on a control-plane node. [`take`] makes a verified one, [`transfer`] exchanges archives with the operator's machine, and [`scheduled`]
-//! keeps them on the node. None of this changes the cluster, so it needs no operation lock.
+//! keeps them on the node. [`trial`] tests a stored one. None of this changes the cluster, so it needs no operation lock.
 
 mod describe;
 pub(crate) mod files;
 pub(crate) mod metrics;
 pub(crate) mod programs;
 pub(crate) mod scheduled;
+pub(crate) mod secrets;
 pub(crate) mod snapshot;
 mod take;
 pub(crate) mod transfer;
+pub(crate) mod trial;

@@ -16,7 +16,9 @@ use crate::{
     containers::copy_programs,
     durable::FileError,
     error::ActionError,
+    facts,
     paths::Paths,
+    utc,
 };
 
 /// Time limit for reading a whole database: 8 GiB on a slow disk.
@@ -38,11 +40,16 @@ impl<'a> EtcdPrograms<'a> {
         folder: &Path,
     ) -> Result<Self, ActionError> {
         copy_programs(paths, tools, image, &["etcd", "etcdutl"], folder).await?;
-        Ok(Self {
+        Ok(Self::in_folder(paths, tools, folder))
+    }
+
+    /// Uses the programs in a folder.
+    pub(super) fn in_folder(paths: &'a Paths, tools: &'a Tools, folder: &Path) -> Self {
+        Self {
             paths,
             tools,
             folder: folder.to_owned(),
-        })
+        }
     }
 
     /// A command that ends together with this process.
@@ -122,6 +129,18 @@ impl<'a> EtcdPrograms<'a> {
         };
         self.tools.run_until(command, working).await?
     }
+}
+
+/// Checks that the certificates of a temporary etcd and its client have not expired. `next` is the advice if they have.
+pub(super) fn certificates_are_valid(paths: &Paths, next: &str) -> Result<(), ActionError> {
+    for name in ["etcd/server.crt", "etcd/healthcheck-client.crt"] {
+        let certificate = facts::read_certificate(&paths.pki(name))?;
+        if certificate.is_some_and(|one| one.not_after.unsigned_abs() < utc::now()) {
+            let expected = format!("a valid pki/{name}");
+            return Err(ActionError::unexpected(expected, "it has expired", next));
+        }
+    }
+    Ok(())
 }
 
 /// Waits for a linearizable read. After it, the member has every write that was acknowledged before.

@@ -4,6 +4,7 @@ use std::{fs::File, io::BufWriter, time::Duration};
 
 use quorate_backup::{
     Hashed,
+    bucket::Bucket,
     store::{Record, Store},
 };
 use quorate_plan::{ClusterName, observation::HostMark, schedule::BackupSchedule};
@@ -28,7 +29,7 @@ pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {
     }
 }
 
-/// Takes a backup, keeps it on this node, deletes expired ones, and records the result for `quorate status`.
+/// Takes a backup, keeps it on this node, deletes expired ones, uploads it, and records the result for `quorate status`.
 ///
 /// # Errors
 /// If the backup failed.
@@ -78,7 +79,7 @@ async fn keep(
     let summary = taken.description.summary.clone();
     let partial = store.folder.join(".partial");
     durable::write(&partial, &[], 0o600)?;
-    let write = || -> Result<(), ActionError> {
+    let write = || -> Result<Record, ActionError> {
         super::snapshot::has_room_for(&store.folder, summary.snapshot_bytes)?;
         let mut file = BufWriter::new(File::create(&partial).map_err(failed("write to"))?);
         let (bytes, sha256) = taken
@@ -97,15 +98,27 @@ async fn keep(
         }
         store.add(&partial, &record).map_err(failed("write to"))?;
         say(&format!("saved {}", store.path(&record.summary).display()));
-        Ok(())
+        Ok(record)
     };
     let written = write();
     durable::remove(&partial)?;
-    written?;
+    let saved = written?;
+    // The plaintext snapshot is not needed during a long upload.
+    drop(taken);
     for record in store.expired(schedule.keep).map_err(failed("read"))? {
         store
             .delete(&record)
             .map_err(failed("delete a backup in"))?;
     }
+    let Some(url) = &schedule.s3 else {
+        return Ok(());
+    };
+    let upload = async {
+        let bucket = Bucket::open(url, &mark.cluster).await?;
+        let archive = store.path(&saved.summary);
+        bucket.upload(&archive, &saved, &mut drop).await
+    };
+    Box::pin(upload).await.map_err(ActionError::Upload)?;
+    say(&format!("uploaded it to {url}"));
     Ok(())
 }

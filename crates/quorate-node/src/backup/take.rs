@@ -18,10 +18,10 @@ use quorate_plan::{
 };
 
 use super::{
-    describe::describe,
+    describe::{describe, etcd_prefix},
     files,
-    programs::{DATABASE_WITHIN, EtcdPrograms, wait_for_quorum},
-    snapshot,
+    programs::{DATABASE_WITHIN, EtcdPrograms, certificates_are_valid, wait_for_quorum},
+    secrets, snapshot,
 };
 use crate::{
     clients,
@@ -135,18 +135,26 @@ impl Taken {
             };
             say("restoring it into a temporary etcd");
             programs.restore(&path, &scratch, &[]).await?;
+            let mut files = files::to_back_up(paths, manifests, say)?;
             let verify = async |etcd: &Client| {
-                let all = etcd.get_prefix(b"", 1, DATABASE_WITHIN).await;
-                let all = all.map_err(ActionError::etcd("counting the restored keys"))?;
+                let (revision, keys) = count_keys(etcd).await?;
                 if !has_hash(etcd, &hash).await? {
                     return Ok(None);
                 }
+                let secrets = secrets::check(etcd, etcd_prefix(manifests), files.values()).await?;
+                // A recovery saves whatever is left.
+                if origin == Origin::Member {
+                    secrets.require_readable(
+                        "put the configuration that the API server was started with into /etc/kubernetes on this node",
+                    )?;
+                }
+                say(&secrets.to_string());
                 let summary = BackupSummary {
                     cluster: cluster.clone(),
                     node: node.clone(),
                     created_s,
-                    revision: all.revision.unsigned_abs(),
-                    keys: all.count,
+                    revision,
+                    keys,
                     snapshot_bytes: snapshot.bytes,
                     snapshot_sha256: snapshot.sha256,
                 };
@@ -154,7 +162,6 @@ impl Taken {
             };
             if let Some(description) = Box::pin(programs.serve(&scratch, verify)).await? {
                 removal::remove_folder(&scratch)?;
-                let mut files = files::to_back_up(paths, manifests, say)?;
                 files.insert(archive::SNAPSHOT.to_owned(), path);
                 return Ok(Self {
                     description,
@@ -197,19 +204,7 @@ async fn observe(paths: &Paths, cluster: &ClusterName) -> Result<HostReport, Act
             "check the addresses in the cluster file",
         ));
     }
-    let certificates = &report.facts.pki.get()?.certificates;
-    for name in ["pki/etcd/server.crt", "pki/etcd/healthcheck-client.crt"] {
-        if certificates
-            .get(name)
-            .is_some_and(|one| one.not_after.unsigned_abs() < utc::now())
-        {
-            return Err(ActionError::unexpected(
-                format!("a valid {name}"),
-                "it has expired",
-                "run `quorate certs renew`",
-            ));
-        }
-    }
+    certificates_are_valid(paths, "run `quorate certs renew`")?;
     Ok(report)
 }
 
@@ -218,6 +213,13 @@ async fn hash_and_save(etcd: &Client, path: &Path) -> Result<(HashKv, Snapshot),
     let hash = etcd.hash_kv(0, DATABASE_WITHIN).await;
     let hash = hash.map_err(ActionError::etcd("hashing its keys"))?;
     Ok((hash, snapshot::save(etcd, path).await?))
+}
+
+/// The revision of a restored snapshot, and its number of keys.
+pub(super) async fn count_keys(restored: &Client) -> Result<(u64, u64), ActionError> {
+    let all = restored.get_prefix(b"", 1, DATABASE_WITHIN).await;
+    let all = all.map_err(ActionError::etcd("counting the restored keys"))?;
+    Ok((all.revision.unsigned_abs(), all.count))
 }
 
 /// Compares the restored keys with those of the source. `false`: a compaction came in between.

@@ -1,4 +1,4 @@
-//! Ensures that a systemd timer takes backups on this host, and that one has succeeded. Stored backups are never deleted here.
+//! Ensures that a systemd timer takes backups on this host, and takes the first one. Stored backups are never deleted here.
 
 use quorate_plan::{Permit, schedule::ScheduledBackups, state};
 
@@ -20,8 +20,9 @@ impl Act for state::BackupsScheduled {
         let (paths, binary) = (work.paths, &self.binary);
         load_balancer::check(&paths.binaries().join(format!("quorate-{binary}")), binary)?;
         let head = "# Written by Quorate; changes are overwritten.\n[Unit]\nDescription=Verified backup of the Kubernetes control plane\n";
+        // `User` sets HOME, where AWS's profiles are.
         let service = format!(
-            "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\n\
+            "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\nUser=root\n\
              ExecStart=/var/lib/quorate/bin/quorate-{binary} node scheduled-backup\nTimeoutStartSec=2h\nNice=10\nLimitCORE=0\n"
         );
         let hours = match schedule.every_hours {
@@ -52,14 +53,19 @@ impl Act for state::BackupsScheduled {
             .tools
             .run(Command::new("systemctl", work.patience).args(["start", SERVICE]))
             .await;
-        if let Some(failure) = durable::read_text(&paths.state(FAILURE))? {
-            return Err(ActionError::unexpected(
+        match durable::read_text(&paths.state(FAILURE))? {
+            None => Ok(started.map(drop)?),
+            // A new node may lack credentials for the bucket. That must not hold up a join or a restore, and the cluster's status reports it.
+            Some(failure) if !self.repairs => {
+                work.progress.say(format!("the backup failed: {failure}"));
+                Ok(())
+            }
+            Some(failure) => Err(ActionError::unexpected(
                 "a backup",
                 failure,
                 format!("`journalctl -u {SERVICE}` there shows more"),
-            ));
+            )),
         }
-        Ok(started.map(drop)?)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{Intent, Observation};
 pub const BACKUPS: &str = "backups";
 
 pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
-    if seen.backup_schedule(&intent.spec).is_none() {
+    if intent.spec.backups.is_none() && seen.backup_schedule(&intent.spec).is_none() {
         return Vec::new();
     }
     let problem = |node| {

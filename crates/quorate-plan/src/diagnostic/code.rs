@@ -246,6 +246,9 @@ the default there, or an existing load balancer with `balancer: { kind: external
     BadTimer = "Q0414", "timer out of range", "\
 `etcd.timers.heartbeatMs` is 10 to 1000. `electionMs` is 200 to 10000, and etcd does not start unless it is at least five heartbeats.
 `controlPlane.leaderLeaseSeconds` is 5 to 300. With shorter timers, an ordinary pause of a process would count as its failure.";
+    BadBackupSchedule = "Q0415", "invalid backup schedule", "\
+`backups.everyHours` divides a day, and `keep` is 1 to 200. `recipients` are public keys, as `age-keygen -y` prints them. `s3` has the form
+`s3://BUCKET/PREFIX?region=REGION&endpoint=URL`, in which only the bucket is required. It never contains credentials.";
 
     // 05: warnings.
     LoadBalancerName = "Q0501", "endpoint that is a cloud load balancer's own name", "\

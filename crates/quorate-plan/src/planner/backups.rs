@@ -2,7 +2,7 @@
 
 use super::{Draft, preflight};
 use crate::{
-    Intent, NodeName, Observation, Planning,
+    Goal, Intent, NodeName, Observation, Planning,
     schedule::BackupSchedule,
     state,
     step::{Reason, Step},
@@ -25,6 +25,17 @@ pub(super) fn schedule(
         stage(intent, seen, &mut draft, node, schedule, Reason::Asked);
     }
     draft.finish()
+}
+
+/// The schedule that all control-plane nodes should have. Only `apply` takes it from the cluster file.
+pub(super) fn wanted(intent: &Intent, seen: &Observation) -> Option<BackupSchedule> {
+    let current = seen.backup_schedule(&intent.spec);
+    match &intent.spec.backups {
+        Some(file) if intent.goal == Goal::Converge => {
+            file.with_recipients(current, &intent.own_recipients)
+        }
+        Some(_) | None => current.cloned(),
+    }
 }
 
 /// Gives these nodes the schedule of the cluster, if it has one.

@@ -272,19 +272,14 @@ impl<'a> Convergence<'a> {
         Ok(())
     }
 
-    /// Gives these nodes the backup schedule of the others.
+    /// Gives these nodes the backup schedule of the cluster.
     pub(super) fn inherit_backups<'n>(
         &self,
         draft: &mut Draft,
         nodes: impl IntoIterator<Item = &'n NodeName>,
     ) {
-        backups::inherit(
-            self.intent,
-            self.seen,
-            draft,
-            self.seen.backup_schedule(self.spec),
-            nodes,
-        );
+        let schedule = backups::wanted(self.intent, self.seen);
+        backups::inherit(self.intent, self.seen, draft, schedule.as_ref(), nodes);
     }
 
     pub(super) fn host(&self, node: &NodeName, ensure: HostState, because: Reason) -> Step {

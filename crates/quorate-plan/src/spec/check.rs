@@ -83,6 +83,9 @@ pub(super) fn check(
     };
 
     let timers = super::timers::check(findings, file.etcd, control_plane.leader_lease_s);
+    let backups = file
+        .backups
+        .map(|keys| super::backups::check(findings, keys));
     let bring_up = bootstrap(findings, control_plane.bootstrap, control_plane.bring_up);
     let masters = ways.group(
         findings,
@@ -171,7 +174,9 @@ pub(super) fn check(
                 directory: directory.to_owned(),
             },
         },
-        timers, installs_nothing: file.components.as_ref().is_some_and(|components| {
+        timers,
+        backups,
+        installs_nothing: file.components.as_ref().is_some_and(|components| {
             matches!(&components.source, Some(source) if source.value == raw::Source::Hosts)
         }),
         bundle: file

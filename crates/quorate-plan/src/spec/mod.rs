@@ -2,6 +2,7 @@
 //!
 //! A `Spec` is complete: names and addresses that the file leaves to Quorate are filled in, by rules that only depend on the file.
 
+mod backups;
 mod check;
 mod device;
 mod elsewhere;
@@ -26,7 +27,10 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterName, NodeName, address::EndpointName, address::Peer, timers::TimersSpec};
+use crate::{
+    ClusterName, NodeName, address::EndpointName, address::Peer, schedule::BackupSchedule,
+    timers::TimersSpec,
+};
 
 pub use device::EtcdDevice;
 pub use inventory::{Inventory, Listed, TargetGroup};
@@ -69,6 +73,9 @@ pub struct Spec {
     /// The timers of leader elections.
     #[serde(default, skip_serializing_if = "TimersSpec::is_empty")]
     pub timers: TimersSpec,
+    /// The backup schedule. `None`: the nodes keep the one that they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupSchedule>,
 }
 
 /// What is behind the endpoint.

@@ -130,6 +130,23 @@ groups! {
         components = "components": optional Components,
         /// Settings of etcd.
         etcd = "etcd": optional Etcd,
+        /// Scheduled backups. Default: the schedule stays as it is, which is none in a new cluster.
+        backups = "backups": optional Backups,
+    }
+
+    /// Each control-plane node takes verified, encrypted backups and keeps them. `quorate apply` applies a change.
+    Backups "backups" {
+        /// The interval: 1, 2, 3, 4, 6, 8, 12 or 24. Default: 12.
+        #[schemars(range(min = 1, max = 24))]
+        every_hours = "everyHours": optional At<u64>,
+        /// How many backups each node keeps: 1 to 200. Default: 5.
+        #[schemars(range(min = 1, max = 200))]
+        keep = "keep": optional At<u64>,
+        /// The age public keys, `age1…`, that can decrypt them. Default: those that the nodes use already, or else a key that Quorate creates on this
+        /// machine.
+        recipients = "recipients": optional At<Vec<At<String>>>,
+        /// The nodes also upload each backup here: `s3://BUCKET/PREFIX`, with `?region=REGION` and `&endpoint=URL` if needed.
+        s3 = "s3": optional At<String>,
     }
 
     /// Settings of etcd.

@@ -28,8 +28,10 @@ impl EndState for BackupsScheduled {
 
     fn details(&self) -> Vec<String> {
         let recipients = self.schedule.iter().flat_map(|one| &one.recipients);
+        let buckets = self.schedule.iter().flat_map(|one| &one.s3);
         recipients
             .map(|one| format!("encrypted for {one}"))
+            .chain(buckets.map(|url| format!("uploaded to {url}")))
             .collect()
     }
 

@@ -1,5 +1,6 @@
 //! `quorate backup`: takes, schedules, lists, checks and deletes backups. `quorate restore` uses them.
 
+mod bucket;
 pub(super) mod create;
 pub(super) mod open;
 mod schedule;
@@ -25,23 +26,24 @@ Examples:
   quorate backup create -f demo.yaml
   quorate backup schedule -f demo.yaml      on each control-plane node, every 12 hours
   quorate backup list -f demo.yaml
-  quorate backup verify FILE
+  quorate backup fetch --s3 s3://backups/demo -f demo.yaml
+  quorate backup verify FILE --restore
   quorate backup unpack FILE restored --identity key.txt")]
 pub enum Command {
-    /// Take a backup and save it on this machine.
+    /// Take a backup and save it on this machine. With --s3, also upload it.
     ///
     /// The node first restores the snapshot into a temporary etcd and compares the hash of its keys. The cluster is not interrupted.
     Create(create::CreateArguments),
     /// Let each control-plane node take and keep backups. Options that you leave out keep their values.
     Schedule(schedule::Arguments),
-    /// Copy a scheduled backup from a control-plane node to this machine.
+    /// Copy a backup to this machine: from a control-plane node, or from the bucket of --s3.
     Fetch(create::FetchArguments),
-    /// List the backups on this machine and on the control-plane nodes, newest first.
+    /// List the backups on this machine, on the control-plane nodes and in the bucket of --s3, newest first.
     List(stored::ListArguments),
-    /// Delete old backups on this machine. A damaged backup never displaces an intact one.
+    /// Delete old backups on this machine, or in the bucket of --s3. A damaged backup never displaces an intact one.
     Prune(stored::PruneArguments),
     /// Decrypt a backup and verify all its checksums.
-    Verify(open::ShowArguments),
+    Verify(open::VerifyArguments),
     /// Verify a backup and list its content.
     Show(open::ShowArguments),
     /// Unpack a backup into a new folder that only you can open. It contains private keys.
@@ -62,9 +64,9 @@ pub async fn run(
         Command::Schedule(arguments) => schedule::run(arguments, console, reach).await,
         Command::Fetch(arguments) => create::fetch(arguments, console, reach).await,
         Command::List(arguments) => stored::list(arguments, console, reach).await,
-        Command::Prune(arguments) => stored::prune(arguments, console, reach),
-        Command::Verify(arguments) => open::show(arguments, false, console, reach),
-        Command::Show(arguments) => open::show(arguments, true, console, reach),
+        Command::Prune(arguments) => stored::prune(arguments, console, reach).await,
+        Command::Verify(arguments) => open::verify(arguments, console, reach).await,
+        Command::Show(arguments) => open::show(arguments, console, reach),
         Command::Unpack(arguments) => open::unpack(arguments, console, reach),
     }
 }
@@ -89,7 +91,7 @@ impl DirectoryArgument {
 /// Who can decrypt a backup.
 #[derive(Debug, Default, Args)]
 pub(super) struct RecipientArgument {
-    /// Encrypt for this age recipient, `age1…`. May be repeated. Default: an identity that Quorate creates once on this machine.
+    /// Encrypt for this age recipient, `age1…`. May be repeated. Default: those of the cluster file, or an identity that Quorate creates once on this machine.
     #[arg(long, value_name = "RECIPIENT")]
     recipient: Vec<String>,
 }
@@ -105,6 +107,11 @@ impl RecipientArgument {
         }
         if !self.recipient.is_empty() {
             return Ok(self.recipient.clone());
+        }
+        if let Some(file) = &cluster.spec.backups
+            && !file.recipients.is_empty()
+        {
+            return Ok(file.recipients.clone());
         }
         let path = cluster.directories.backup_identity();
         let is_new = !path.exists();

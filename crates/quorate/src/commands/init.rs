@@ -196,6 +196,10 @@ provider: {{ kind: ssh, user: root, port: 22 }}
             )
         }
     };
+    out += "
+# Each control-plane node keeps verified, encrypted backups. Add `s3: s3://BUCKET/PREFIX` for copies that outlive the nodes.
+backups: { everyHours: 12, keep: 5 }
+";
     if let Some(bundle) = &arguments.bundle {
         // Paths in the cluster file are relative to its folder, which may differ from the working directory.
         let absolute = std::path::absolute(bundle).map_err(|error| {

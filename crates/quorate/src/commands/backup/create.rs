@@ -1,4 +1,4 @@
-//! `quorate backup create` and `fetch`: bring a backup from a control-plane node to this machine.
+//! `quorate backup create` and `fetch`: bring a backup from a control-plane node or a bucket to this machine.
 
 use clap::Args;
 use quorate_backup::store::{self, Record, Store};
@@ -10,7 +10,7 @@ use quorate_plan::{
 };
 use serde_json::json;
 
-use super::{DirectoryArgument, RecipientArgument, stored};
+use super::{DirectoryArgument, RecipientArgument, bucket::BucketArgument, stored};
 use crate::{
     args::{FileArgument, Output, OutputArgument},
     console::Console,
@@ -31,6 +31,8 @@ pub struct CreateArguments {
     #[command(flatten)]
     directory: DirectoryArgument,
     #[command(flatten)]
+    bucket: BucketArgument,
+    #[command(flatten)]
     recipients: RecipientArgument,
     #[command(flatten)]
     output: OutputArgument,
@@ -46,10 +48,12 @@ pub struct FetchArguments {
     #[command(flatten)]
     directory: DirectoryArgument,
     #[command(flatten)]
+    bucket: BucketArgument,
+    #[command(flatten)]
     output: OutputArgument,
 }
 
-pub(super) async fn create(
+pub(in crate::commands) async fn create(
     arguments: &CreateArguments,
     console: &mut Console,
     reach: &impl Reach,
@@ -65,6 +69,7 @@ pub(super) async fn create(
             "{other} is no control-plane node of this cluster"
         )));
     }
+    let bucket = arguments.bucket.open(&cluster.spec.name).await?;
     let recipients = arguments.recipients.recipients(&cluster, console)?;
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
@@ -81,7 +86,11 @@ pub(super) async fn create(
         reach,
     )
     .await?;
-    print(&record, &store, arguments.output.output, console)
+    print(&record, &store, arguments.output.output, console)?;
+    match bucket {
+        Some(bucket) => bucket.upload(&record, &store, console).await,
+        None => Ok(()),
+    }
 }
 
 /// A healthy member that does not lead etcd, or the wanted one.
@@ -117,6 +126,11 @@ pub(super) async fn fetch(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
+    let store = arguments.directory.store(&cluster);
+    if let Some(bucket) = arguments.bucket.open(&cluster.spec.name).await? {
+        let record = bucket.download(arguments.name.as_deref(), &store, console);
+        return print(&record.await?, &store, arguments.output.output, console);
+    }
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
@@ -133,7 +147,6 @@ pub(super) async fn fetch(
         Failure::usage("no control-plane node has such a backup")
             .hint("`quorate backup list` shows the backups")
     })?;
-    let store = arguments.directory.store(&cluster);
     let record = get(
         &world.hosts,
         node,

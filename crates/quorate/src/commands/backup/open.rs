@@ -12,8 +12,9 @@ use quorate_backup::{
     archive::{self, ArchiveError},
     keys::Identities,
 };
+use quorate_base::escape;
 use quorate_exec::RestoreSource;
-use quorate_node::BackupContents;
+use quorate_node::{BackupContents, SecretsCheck};
 use quorate_plan::backup::BackupDescription;
 use serde::Serialize;
 use zeroize::Zeroizing;
@@ -48,6 +49,19 @@ pub struct ShowArguments {
     output: OutputArgument,
 }
 
+/// Which backup, and how far to test it.
+#[derive(Debug, Args)]
+pub struct VerifyArguments {
+    #[command(flatten)]
+    show: ShowArguments,
+    /// Also restore it into a temporary etcd on this machine, compare its revision and keys, and decrypt a Secret with the keys in the backup.
+    #[arg(long)]
+    restore: bool,
+    /// The directory with `etcd` and `etcdutl`. Default: the bundle of the backup's Kubernetes version, or else PATH.
+    #[arg(long, value_name = "DIR", requires = "restore")]
+    etcd_dir: Option<PathBuf>,
+}
+
 /// Which backup, and where to.
 #[derive(Debug, Args)]
 pub struct UnpackArguments {
@@ -69,6 +83,9 @@ struct Opened {
     /// `None`: the backup of a conversion.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupDescription>,
+    /// `None`: it was not restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secrets: Option<SecretsCheck>,
 }
 
 /// An encrypted backup with its key.
@@ -148,6 +165,7 @@ impl Encrypted {
             file: self.path.display().to_string(),
             contents,
             backup,
+            secrets: None,
         })
     }
 }
@@ -162,19 +180,86 @@ fn unopened(exit: Exit, path: &Path, error: &(dyn std::error::Error + 'static)) 
 
 pub(super) fn show(
     arguments: &ShowArguments,
-    lists: bool,
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let opened = Encrypted::new(&arguments.file, &arguments.identity, reach)?.read(None)?;
-    if let Output::Json = arguments.output.output {
-        return console.data(&json::text("Backup", &opened));
+    if arguments.output.output == Output::Text {
+        for entry in &opened.contents.entries {
+            console.line(format!(
+                "{:04o} {:>12}  {}",
+                entry.mode, entry.bytes, entry.path
+            ))?;
+        }
     }
-    for entry in opened.contents.entries.iter().filter(|_| lists) {
-        console.line(format!(
-            "{:04o} {:>12}  {}",
-            entry.mode, entry.bytes, entry.path
-        ))?;
+    report(&opened, arguments.output.output, console)
+}
+
+pub(super) async fn verify(
+    arguments: &VerifyArguments,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    let ShowArguments {
+        file,
+        identity,
+        output,
+    } = &arguments.show;
+    let encrypted = Encrypted::new(file, identity, reach)?;
+    let mut opened = encrypted.read(None)?;
+    if arguments.restore {
+        let backup = opened.backup.as_ref();
+        let backup =
+            backup.ok_or_else(|| unopened(Exit::Usage, file, &ArchiveError::NotCompressed))?;
+        let directories = reach.directories()?;
+        let bundle = directories.bundle(&backup.kubeadm.kubernetes);
+        let programs = etcd_programs(arguments.etcd_dir.as_deref(), &bundle, &backup.etcd_version)?;
+        let (work, voice, interrupts) = (
+            directories.private()?,
+            console.voice(),
+            console.interrupts()?,
+        );
+        let plain = encrypted.decrypt();
+        let plain = plain.map_err(|error| unopened(Exit::Unexpected, file, &error))?;
+        let (bytes, say) = (backup.summary.snapshot_bytes, |line: &str| voice.say(line));
+        let trial = quorate_node::try_restore(plain, bytes, &programs, work.path(), &say);
+        let secrets = interrupts.interruptible(Box::pin(trial)).await?;
+        opened.secrets = Some(secrets.map_err(|error| {
+            let doing = format!("the test restore of `{}` failed", file.display());
+            Failure::doing(Exit::Unexpected, doing, &error)
+        })?);
+    }
+    report(&opened, output.output, console)
+}
+
+/// The directory with `etcd` and `etcdutl`: the named one, or else that of a bundle, or one of PATH.
+fn etcd_programs(named: Option<&Path>, bundle: &Path, version: &str) -> Result<PathBuf, Failure> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = match named {
+        Some(named) => vec![named.to_owned()],
+        None => std::iter::once(bundle.join("bin"))
+            .chain(std::env::split_paths(&path))
+            .collect(),
+    };
+    let has_both = |folder: &PathBuf| {
+        ["etcd", "etcdutl"]
+            .iter()
+            .all(|name| folder.join(name).is_file())
+    };
+    let found = folders.into_iter().find(has_both);
+    found
+        .and_then(|folder| folder.canonicalize().ok())
+        .ok_or_else(|| {
+            Failure::usage("`etcd` and `etcdutl` were not found").hint(format!(
+            "name their directory with --etcd-dir: `bin` of a bundle, or the release of etcd {}",
+            escape::line(version)
+        ))
+        })
+}
+
+fn report(opened: &Opened, output: Output, console: &mut Console) -> Result<(), Failure> {
+    if output == Output::Json {
+        return console.data(&json::text("Backup", opened));
     }
     console.say(match (&opened.backup, &opened.contents.snapshot) {
         (Some(backup), _) => format!("The backup is complete. It is the {}", show::backup::summary(&backup.summary)),
@@ -183,6 +268,11 @@ pub(super) fn show(
         ),
         (None, None) => "The backup is complete. It contains no etcd snapshot, because its host is not a control-plane node.".to_owned(),
     });
+    if let Some(secrets) = opened.secrets {
+        console.say(format!(
+            "A temporary etcd has restored it with that revision and these keys, and {secrets}."
+        ));
+    }
     Ok(())
 }
 

@@ -4,13 +4,10 @@ use std::num::NonZeroU16;
 
 use clap::Args;
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent, schedule::BackupSchedule};
+use quorate_plan::{Goal, Intent, s3_url::S3Url, schedule::BackupSchedule};
 
-use super::RecipientArgument;
+use super::{RecipientArgument, bucket::UrlParser};
 use crate::{commands::verb, console::Console, failure::Failure, reach::Reach};
-
-const EVERY_HOURS: u8 = 12;
-const KEEP: NonZeroU16 = NonZeroU16::new(5).unwrap();
 
 /// The schedule.
 #[derive(Debug, Args)]
@@ -19,21 +16,46 @@ pub struct Arguments {
     #[arg(long, value_name = "HOURS", value_parser = hours)]
     every: Option<u8>,
     /// How many backups each node keeps, up to 200. Default: 5.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=200))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(BackupSchedule::KEEP_MAX)))]
     keep: Option<u16>,
     #[command(flatten)]
     recipients: RecipientArgument,
+    /// The nodes also upload each backup to this bucket: `s3://BUCKET/PREFIX`, with `?region=REGION` and `&endpoint=URL` if needed. They use their
+    /// instance role, or root's default AWS profile.
+    #[arg(long, value_name = "URL", value_parser = UrlParser)]
+    s3: Option<S3Url>,
+    /// End the uploads. The backups stay in the bucket.
+    #[arg(long, conflicts_with = "s3")]
+    no_s3: bool,
     /// Remove the schedule. The backups stay on the nodes.
-    #[arg(long, conflicts_with_all = ["every", "keep", "recipient"])]
+    #[arg(long, conflicts_with_all = ["every", "keep", "recipient", "s3", "no_s3"])]
     off: bool,
     #[command(flatten)]
     verb: verb::VerbArguments,
 }
 
+impl Arguments {
+    fn changes(&self) -> bool {
+        let has_value = self.every.is_some() || self.keep.is_some() || self.s3.is_some();
+        has_value || !self.recipients.recipient.is_empty() || self.no_s3 || self.off
+    }
+
+    /// The current schedule with the options, except the recipients.
+    fn applied_to(&self, current: Option<&BackupSchedule>) -> BackupSchedule {
+        let current = current.cloned().unwrap_or_default();
+        BackupSchedule {
+            every_hours: self.every.unwrap_or(current.every_hours),
+            keep: self.keep.and_then(NonZeroU16::new).unwrap_or(current.keep),
+            s3: self.s3.clone().or(current.s3).filter(|_| !self.no_s3),
+            recipients: current.recipients,
+        }
+    }
+}
+
 fn hours(text: &str) -> Result<u8, &'static str> {
     let hours = text.strip_suffix('h').unwrap_or(text).parse().ok();
     hours
-        .filter(|hours| 24u8.is_multiple_of(*hours))
+        .filter(|hours| BackupSchedule::is_interval(*hours))
         .ok_or("expected 1h, 2h, 3h, 4h, 6h, 8h, 12h or 24h")
 }
 
@@ -45,30 +67,25 @@ pub(super) async fn run(
     let verb = &arguments.verb;
     verb.check("backup schedule", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
+    if cluster.spec.backups.is_some() && arguments.changes() {
+        return Err(Failure::usage("the cluster file sets the backup schedule").hint(
+            "change `backups` there and run `quorate apply`, or remove that key to use these options",
+        ));
+    }
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
     let mut schedule = None;
     if !arguments.off {
         let seen = observe(&world, &intent).await;
         let current = seen.backup_schedule(&intent.spec);
-        schedule = Some(BackupSchedule {
-            every_hours: arguments
-                .every
-                .or(current.map(|one| one.every_hours))
-                .unwrap_or(EVERY_HOURS),
-            keep: arguments
-                .keep
-                .and_then(NonZeroU16::new)
-                .or(current.map(|one| one.keep))
-                .unwrap_or(KEEP),
-            // Another operator must not replace the key by accident.
-            recipients: match current {
-                Some(current) if arguments.recipients.recipient.is_empty() => {
-                    current.recipients.clone()
-                }
-                Some(_) | None => arguments.recipients.recipients(&cluster, console)?,
-            },
-        });
+        let wanted = cluster.spec.backups.clone();
+        let mut wanted = wanted.unwrap_or_else(|| arguments.applied_to(current));
+        if !arguments.recipients.recipient.is_empty()
+            || wanted.with_recipients(current, &[]).is_none()
+        {
+            wanted.recipients = arguments.recipients.recipients(&cluster, console)?;
+        }
+        schedule = wanted.with_recipients(current, &[]);
     }
     let intent = Intent {
         goal: Goal::ScheduleBackups { schedule },

@@ -2,14 +2,14 @@
 
 use std::{cmp::Reverse, num::NonZeroU16};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use quorate_backup::store;
 use quorate_base::escape;
 use quorate_exec::observe;
 use quorate_plan::{Intent, NodeName, Observation, backup::BackupSummary, spec::Role};
 use serde_json::{Value, json};
 
-use super::{DirectoryArgument, unusable};
+use super::{DirectoryArgument, bucket::BucketArgument, unusable};
 use crate::{
     args::{FileArgument, Output, OutputArgument},
     console::Console,
@@ -25,7 +25,9 @@ pub struct ListArguments {
     file: FileArgument,
     #[command(flatten)]
     directory: DirectoryArgument,
-    /// Only those on this machine. No host is contacted.
+    #[command(flatten)]
+    bucket: BucketArgument,
+    /// Leave out those on the nodes. No host is contacted.
     #[arg(long)]
     local: bool,
     #[command(flatten)]
@@ -34,11 +36,14 @@ pub struct ListArguments {
 
 /// Which backups to keep.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("place").args(["dir", "s3"]))]
 pub struct PruneArguments {
     #[command(flatten)]
     file: FileArgument,
     #[command(flatten)]
     directory: DirectoryArgument,
+    #[command(flatten)]
+    bucket: BucketArgument,
     /// How many of the newest intact backups to keep, at least 1.
     #[arg(long, value_name = "N")]
     keep: NonZeroU16,
@@ -88,6 +93,11 @@ pub(super) async fn list(
         .into_iter()
         .map(|record| (None, record.summary))
         .collect();
+    if let Some(bucket) = arguments.bucket.open(&cluster.spec.name).await? {
+        let place = format!("s3://{}", bucket.url.bucket);
+        let found = bucket.list().await?.into_iter();
+        all.extend(found.map(|record| (Some(place.clone()), record.summary)));
+    }
     if !arguments.local {
         let intent = cluster.intent_for_looking()?;
         let world = reach.world(&cluster, &intent).await?;
@@ -125,25 +135,28 @@ pub(super) async fn list(
     console.data(&table.text(None))
 }
 
-pub(super) fn prune(
+pub(super) async fn prune(
     arguments: &PruneArguments,
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    let (keep, plan_only) = (arguments.keep, arguments.plan_only);
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
-    let store = arguments.directory.store(&cluster);
-    let expired = store.expired(arguments.keep).map_err(unusable(&store))?;
-    for record in &expired {
-        if !arguments.plan_only {
-            store.delete(record).map_err(unusable(&store))?;
+    let count = match arguments.bucket.open(&cluster.spec.name).await? {
+        Some(bucket) => bucket.prune(keep, plan_only, console).await?,
+        None => {
+            let store = arguments.directory.store(&cluster);
+            let expired = store.expired(keep).map_err(unusable(&store))?;
+            for record in &expired {
+                if !plan_only {
+                    store.delete(record).map_err(unusable(&store))?;
+                }
+                console.line(store.path(&record.summary).display())?;
+            }
+            expired.len()
         }
-        console.line(store.path(&record.summary).display())?;
-    }
-    let verb = if arguments.plan_only {
-        "Would delete"
-    } else {
-        "Deleted"
     };
-    console.say(format!("{verb} {}", counted(expired.len(), "backup")));
+    let verb = if plan_only { "Would delete" } else { "Deleted" };
+    console.say(format!("{verb} {}", counted(count, "backup")));
     Ok(())
 }

@@ -1,0 +1,145 @@
+//! Proves that the files of a backup open the Secrets in its snapshot. The API server only reads its encryption configuration when it starts, so a
+//! running cluster does not show that a key was lost. Start at [`check`].
+
+use std::{fmt, path::PathBuf};
+
+use aes_gcm::{
+    AesGcm,
+    aead::{Aead, KeyInit, Payload, consts::U12, generic_array::GenericArray},
+    aes::{Aes128, Aes192, Aes256, cipher::BlockDecrypt},
+};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use crypto_secretbox::XSalsa20Poly1305;
+use quorate_etcd::Client;
+use serde::Serialize;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use super::{files::encryption_keys, programs::DATABASE_WITHIN};
+use crate::{durable, error::ActionError, shown};
+
+/// How many Secrets are tried. One is enough: clusters may have single Secrets whose key is long gone.
+const SAMPLE: u32 = 16;
+
+/// How every stored object begins.
+const MAGIC: &[u8] = b"k8s\0";
+
+/// What is known about the Secrets in a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum SecretsCheck {
+    /// There are none.
+    None,
+    /// Those that were tried are not encrypted at rest.
+    Plaintext,
+    /// Their keys are in a key management service.
+    NeedKms,
+    /// No key in the backup opens one of them.
+    Unreadable,
+    /// A key in the backup has opened one.
+    Decrypted,
+}
+
+impl fmt::Display for SecretsCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "the snapshot has no Secrets",
+            Self::Plaintext => "Secrets are not encrypted at rest",
+            Self::NeedKms => "Secrets can only be read with your key management service",
+            Self::Unreadable => "no key in the backup decrypts the Secrets",
+            Self::Decrypted => "a key in the backup decrypts a Secret",
+        })
+    }
+}
+
+impl SecretsCheck {
+    /// Fails if the Secrets are unreadable.
+    pub(super) fn require_readable(self, next: &str) -> Result<Self, ActionError> {
+        match self {
+            Self::Unreadable => Err(ActionError::unexpected(
+                "an encryption configuration whose keys decrypt the Secrets",
+                "none",
+                shown::line(next),
+            )),
+            _ => Ok(self),
+        }
+    }
+}
+
+/// Tries the keys in these files on Secrets of the restored snapshot. `prefix` is the API server's `--etcd-prefix`.
+pub(super) async fn check(
+    restored: &Client,
+    prefix: &str,
+    files: impl Iterator<Item = &PathBuf>,
+) -> Result<SecretsCheck, ActionError> {
+    let mut keys = Vec::new();
+    for file in files {
+        let content = Zeroizing::new(durable::read(file)?.unwrap_or_default());
+        keys.extend(encryption_keys(&content));
+    }
+    let secrets = format!("/{}/secrets/", prefix.trim_matches('/'));
+    let sample = restored.get_prefix(secrets.as_bytes(), SAMPLE, DATABASE_WITHIN);
+    let sample = sample.await;
+    let sample = sample.map_err(ActionError::etcd("reading restored Secrets"))?;
+    let results = sample.entries.into_iter().map(|secret| {
+        let stored = Zeroizing::new(secret.value);
+        open(&secret.key, &stored, &keys)
+    });
+    Ok(results.max().unwrap_or(SecretsCheck::None))
+}
+
+/// An encrypted value begins with `k8s:enc:PROVIDER:v1:KEY:`.
+fn open(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> SecretsCheck {
+    if !stored.starts_with(b"k8s:enc:") {
+        return SecretsCheck::Plaintext;
+    }
+    if stored.starts_with(b"k8s:enc:kms:") {
+        return SecretsCheck::NeedKms;
+    }
+    let opens = |(provider, key): &(String, Value)| -> Option<()> {
+        let head = format!("k8s:enc:{provider}:v1:{}:", key["name"].as_str()?);
+        let data = stored.strip_prefix(head.as_bytes())?;
+        // Kubernetes ignores line breaks in base64.
+        let secret = Zeroizing::new(key["secret"].as_str()?.replace(['\n', '\r'], ""));
+        let key = Zeroizing::new(BASE64_STANDARD.decode(&*secret).ok()?);
+        match (provider.as_str(), key.len()) {
+            ("aescbc", 16) => cbc::<Aes128>(&key, data),
+            ("aescbc", 24) => cbc::<Aes192>(&key, data),
+            ("aescbc", 32) => cbc::<Aes256>(&key, data),
+            ("aesgcm", 16) => sealed::<AesGcm<Aes128, U12>>(&key, data, 12, path),
+            ("aesgcm", 24) => sealed::<AesGcm<Aes192, U12>>(&key, data, 12, path),
+            ("aesgcm", 32) => sealed::<AesGcm<Aes256, U12>>(&key, data, 12, path),
+            ("secretbox", 32) => sealed::<XSalsa20Poly1305>(&key, data, 24, b""),
+            _ => None,
+        }
+    };
+    match keys.iter().find_map(opens) {
+        Some(()) => SecretsCheck::Decrypted,
+        None => SecretsCheck::Unreadable,
+    }
+}
+
+/// CBC is not authenticated, so the beginning of the first block shows whether the key is right. The value begins with the IV.
+fn cbc<C: KeyInit + BlockDecrypt>(key: &[u8], data: &[u8]) -> Option<()> {
+    let (iv, first) = data.get(..32)?.split_at(16);
+    let mut block = GenericArray::clone_from_slice(first);
+    C::new_from_slice(key).ok()?.decrypt_block(&mut block);
+    let plain = block.iter().zip(iv).map(|(byte, mask)| byte ^ mask);
+    plain
+        .take(MAGIC.len())
+        .eq(MAGIC.iter().copied())
+        .then_some(())
+}
+
+/// The value begins with the nonce.
+fn sealed<C: KeyInit + Aead>(
+    key: &[u8],
+    data: &[u8],
+    nonce_bytes: usize,
+    aad: &[u8],
+) -> Option<()> {
+    let (nonce, msg) = data.split_at_checked(nonce_bytes)?;
+    let cipher = C::new_from_slice(key).ok()?;
+    let plain = cipher.decrypt(GenericArray::from_slice(nonce), Payload { msg, aad });
+    plain.ok().map(Zeroizing::new).map(drop)
+}
