@@ -285,7 +285,7 @@ fn hosts(intent: &Intent, seen: &Observation) -> Table {
 
 /// All etcd members, including those that are not in the cluster file, with the state that each reports. `None`: there is no quorum, so that the
 /// members are unknown.
-fn members(seen: &Observation) -> Option<Table> {
+pub fn members(seen: &Observation) -> Option<Table> {
     let quorum = Quorum::of(seen).ok()??;
     let mut table = Table::new([
         "MEMBER", "NAME", "ROLE", "RAFT", "DB", "IN USE", "VERSION", "ALARMS",
