@@ -1,0 +1,111 @@
+//! Links the release build of the `quorate` binary statically, because it is copied to hosts with other C libraries.
+//!
+//! The usual way is `-C target-feature=+crt-static`, but a package cannot set that flag for `cargo install`. This script gives the linker the same
+//! input: it adds `-static-pie`, and a search directory in which each shared library of the C runtime is a linker script that names the archives.
+
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// The libraries that rustc passes to the linker for `std`, and the archives that replace them. The C library and GCC's runtime refer to each other.
+const LIBRARIES: [(&str, &str); 7] = [
+    ("c", "-l:libc.a -l:libgcc_eh.a -l:libgcc.a"),
+    ("dl", "-l:libdl.a"),
+    ("gcc_s", "-l:libgcc_eh.a -l:libgcc.a"),
+    ("m", "-l:libm.a"),
+    ("pthread", "-l:libpthread.a"),
+    ("rt", "-l:librt.a"),
+    ("util", "-l:libutil.a"),
+];
+
+/// Needs threads and unwinding, which are the first things to break in a wrong static link. It fails if a dynamic loader has mapped the C library.
+const PROBE: &str = r#"fn main() {
+    let unwinds = std::thread::spawn(|| if cfg!(panic = "unwind") { std::panic::resume_unwind(Box::new(())) }).join().is_err();
+    assert_eq!(unwinds, cfg!(panic = "unwind"));
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
+    assert!(!maps.contains("/libc.so"), "the linker chose the shared C library");
+}"#;
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=build.rs");
+    let is_static = variable("CARGO_CFG_TARGET_FEATURE")
+        .split(',')
+        .any(|feature| feature == "crt-static");
+    if is_static
+        || variable("PROFILE") != "release"
+        || variable("CARGO_CFG_TARGET_OS") != "linux"
+        || variable("CARGO_CFG_TARGET_ENV") != "gnu"
+    {
+        return Ok(());
+    }
+
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
+    for (name, archives) in LIBRARIES {
+        let script = format!("GROUP ( {archives} )\n");
+        fs::write(out.join(format!("lib{name}.so")), script)?;
+    }
+    let arguments = ["-static-pie".to_owned(), format!("-L{}", out.display())];
+    match probe(&out, &arguments) {
+        Ok(()) => {
+            for argument in arguments {
+                println!("cargo::rustc-link-arg-bin=quorate={argument}");
+            }
+        }
+        Err(error) => {
+            warn(&error.to_string());
+            // A file that never exists makes the next build try again.
+            println!("cargo::rerun-if-changed={}", out.join("retry").display());
+        }
+    }
+    Ok(())
+}
+
+/// Links a small program with the linker and the flags of this build, and runs it unless it is for another machine.
+fn probe(out: &Path, arguments: &[String]) -> io::Result<()> {
+    let (source, program) = (out.join("probe.rs"), out.join("probe"));
+    fs::write(&source, PROBE)?;
+    let mut rustc = Command::new(variable("RUSTC"));
+    rustc.arg(source).arg("-o").arg(&program);
+    rustc.args(["--edition=2021", "--cap-lints=allow"]);
+    rustc.args(["--target", &variable("TARGET")]);
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        rustc.arg(format!("-Clinker={linker}"));
+    }
+    rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
+    rustc.args(arguments.iter().map(|it| format!("-Clink-arg={it}")));
+    run(&mut rustc)?;
+    if variable("TARGET") == variable("HOST") {
+        run(&mut Command::new(program))?;
+    }
+    Ok(())
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    let output = command.output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(io::Error::other(format!("{}\n{stderr}", output.status)))
+}
+
+fn warn(error: &str) {
+    println!(
+        "cargo::warning=quorate cannot be linked statically, so it will not run on hosts whose C library is older than this machine's."
+    );
+    println!(
+        "cargo::warning=Install the static C library and build again: libc6-dev on Debian and Ubuntu, glibc-static on Fedora, RHEL and Rocky."
+    );
+    // The long lines are the linker's command line.
+    for line in error.lines().map(str::trim) {
+        if (1..300).contains(&line.len()) {
+            println!("cargo::warning=  test program: {line}");
+        }
+    }
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap_or_default()
+}
