@@ -47,8 +47,8 @@ enum Task {
     Tidy,
     /// Build the statically linked `quorate` that nodes run, and print where it is.
     Build,
-    /// Build a Debian package and a tarball of it, with checksums, and print their folder.
-    Package,
+    /// Build a Debian package, an RPM and a tarball of it, with checksums, and print their folder.
+    Package(package::Options),
     /// Build the bundle of components for one Kubernetes version, and print where it is.
     Bundle {
         /// Kubernetes version.
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
         Task::Test(options) => test::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Terraform => terraform::run(),
-        Task::Package => package::run(),
+        Task::Package(options) => package::run(&options),
         Task::Tidy => tidy::run(),
         Task::Build => build::quorate(&mut progress::Progress::new(1)).map(|path| {
             println!("{}", path.display());

@@ -1,17 +1,26 @@
-//! `cargo xtask package`: the static binary with completions and licences, as a Debian package and as a tarball.
+//! `cargo xtask package`: the static binary with man pages, completions, a systemd unit and licences, as a Debian package, an RPM and a tarball.
+
+mod man;
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
-    path::Path,
+    os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
+    path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{build, progress::Progress};
+use crate::{build, machine, progress::Progress};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+const SUMMARY: &str = "highly available control planes for kubeadm clusters";
+
+/// The programs that write packages, and their Debian packages.
+const TOOLS: [(&str, &str); 2] = [("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
+
+/// The load balancer's unit, below `/usr` and `/usr/local`. No package enables it.
+const UNIT: &str = "lib/systemd/system/quorate-lb.service";
 
 /// Where each shell looks for completions, below `/usr` and `/usr/local`.
 const COMPLETIONS: [(&str, &str); 4] = [
@@ -21,19 +30,68 @@ const COMPLETIONS: [(&str, &str); 4] = [
     ("zsh", "share/zsh/site-functions/_quorate"),
 ];
 
+/// Runs the packaged program with these arguments, and returns its output.
+type Quorate<'a> = dyn Fn(&[&str]) -> Result<String> + 'a;
+
+/// What to package.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Package this binary instead of building one. It must run on this machine, and should be statically linked.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
 /// Builds the packages.
 ///
 /// # Errors
-/// If the build fails, or `dpkg-deb` is not installed.
-pub fn run() -> Result<ExitCode> {
-    let binary = build::quorate(&mut Progress::new(1))?;
-    let out = build::target_directory().join("packages");
-    write(&binary, &out)?;
+/// If the build fails, or one of [`TOOLS`] is not installed.
+pub fn run(options: &Options) -> Result<ExitCode> {
+    let missing = TOOLS.iter().filter(|(tool, _)| !machine::on_path(tool));
+    let missing: Vec<_> = missing.map(|(_, package)| *package).collect();
+    ensure!(
+        missing.is_empty(),
+        "Debian packages are missing; run: sudo apt-get install -y --no-install-recommends {}",
+        missing.join(" ")
+    );
+    let binary = match &options.binary {
+        Some(binary) => std::path::absolute(binary)?,
+        None => build::quorate(&mut Progress::new(1))?,
+    };
+    // The help shows the program's name and the values of variables, and follows the width and colours that they set.
+    let quorate = |arguments: &[&str]| {
+        output(
+            Command::new(&binary)
+                .arg0("quorate")
+                .args(arguments)
+                .env_clear(),
+        )
+    };
+    let out = std::path::absolute(build::target_directory().join("packages"))?;
+    write(&binary, &quorate, &out, true)?;
     println!("{}", out.display());
     Ok(ExitCode::SUCCESS)
 }
 
-fn write(binary: &Path, out: &Path) -> Result<()> {
+fn write(binary: &Path, quorate: &Quorate<'_>, out: &Path, with_rpm: bool) -> Result<()> {
+    let unit = |prefix: &str| {
+        let program = format!("{prefix}/bin/quorate");
+        quorate(&["lb", "unit", "--program", &program])
+    };
+    let program =
+        fs::read(binary).with_context(|| format!("failed to read {}", binary.display()))?;
+    let mut files = vec![(UNIT.to_owned(), unit("/usr")?)];
+    let local_unit = unit("/usr/local")?;
+    for (shell, place) in COMPLETIONS {
+        files.push((place.to_owned(), quorate(&["completion", shell])?));
+    }
+    for (name, page) in man::pages(quorate)? {
+        files.push((format!("share/man/man1/{name}"), page));
+    }
+    for name in ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"] {
+        let text = fs::read_to_string(build::root().join(name))?;
+        files.push((format!("share/doc/quorate/{name}"), text));
+    }
+
     if out.exists() {
         fs::remove_dir_all(out)?;
     }
@@ -44,26 +102,16 @@ fn write(binary: &Path, out: &Path) -> Result<()> {
         Ok(fs::set_permissions(path, fs::Permissions::from_mode(mode))?)
     };
     let tool = |words: &[&str]| output(Command::new(words[0]).args(&words[1..]).current_dir(out));
-    put("usr/bin/quorate", &fs::read(binary)?, 0o755)?;
-    for (shell, place) in COMPLETIONS {
-        put(
-            &format!("usr/{place}"),
-            output(Command::new(binary).args(["completion", shell]))?.as_bytes(),
-            0o644,
-        )?;
+    put("usr/bin/quorate", &program, 0o755)?;
+    for (name, text) in files {
+        put(&format!("usr/{name}"), text.as_bytes(), 0o644)?;
     }
-    for name in ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"] {
-        put(
-            &format!("usr/share/doc/quorate/{name}"),
-            &fs::read(build::root().join(name))?,
-            0o644,
-        )?;
-    }
+    tool(&["gzip", "-9nr", "tree/usr/share/man"])?;
     let architecture = tool(&["dpkg", "--print-architecture"])?;
     let architecture = architecture.trim();
     let control = format!(
         "Package: quorate\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: Quorate\nSection: admin\nPriority: optional\n\
-         Depends: openssh-client\nDescription: highly available control planes for kubeadm clusters\n"
+         Depends: openssh-client\nDescription: {SUMMARY}\n"
     );
     put("DEBIAN/control", control.as_bytes(), 0o644)?;
     // Folders have the builder's umask.
@@ -78,6 +126,9 @@ fn write(binary: &Path, out: &Path) -> Result<()> {
         "tree",
         &deb,
     ])?;
+    let rpm = with_rpm.then(|| rpm(out)).transpose()?;
+    // The tarball is for `/usr/local`.
+    put(&format!("usr/{UNIT}"), local_unit.as_bytes(), 0o644)?;
     tool(&[
         "tar",
         "--owner=0",
@@ -88,13 +139,71 @@ fn write(binary: &Path, out: &Path) -> Result<()> {
         "-czf",
         &tarball,
         "bin",
+        "lib",
         "share",
     ])?;
-    fs::write(
-        out.join("SHA256SUMS"),
-        tool(&["sha256sum", &deb, &tarball])?,
-    )?;
+    let mut sums = vec!["sha256sum", &deb, &tarball];
+    sums.extend(rpm.as_deref());
+    fs::write(out.join("SHA256SUMS"), tool(&sums)?)?;
     Ok(fs::remove_dir_all(out.join("tree"))?)
+}
+
+/// Packs `tree/usr` in `out` as an RPM, and returns the name of the file.
+fn rpm(out: &Path) -> Result<String> {
+    // RPM allows no hyphen, and sorts a version with `~` before its release.
+    let version = VERSION.replace('-', "~");
+    let name = format!("quorate-{version}-1.{}.rpm", std::env::consts::ARCH);
+    let completions = COMPLETIONS.map(|(_, place)| format!("/usr/{place}"));
+    let spec = format!(
+        "\
+# The binary stays as it is, because its hash identifies it on hosts.
+%global __os_install_post %{{nil}}
+%global debug_package %{{nil}}
+%global _build_id_links none
+%global _binary_payload w6.gzdio
+%global _buildhost localhost
+Name: quorate
+Version: {version}
+Release: 1
+Summary: {SUMMARY}
+License: {license}
+AutoReqProv: no
+Requires: openssh-clients
+
+%description
+Quorate creates and maintains {SUMMARY}.
+
+%install
+cp -a \"$QUORATE_TREE/usr\" \"$RPM_BUILD_ROOT\"
+
+%files
+%defattr(-,root,root,-)
+/usr/bin/quorate
+/usr/{UNIT}
+{completions}
+%doc /usr/share/man/man1/*
+%dir /usr/share/doc/quorate
+%doc /usr/share/doc/quorate/CHANGELOG.md
+%license /usr/share/doc/quorate/LICENSE-*
+",
+        license = env!("CARGO_PKG_LICENSE"),
+        completions = completions.join("\n"),
+    );
+    let work = out.join("rpmbuild");
+    fs::create_dir(&work)?;
+    fs::write(work.join("quorate.spec"), spec)?;
+    let mut command = Command::new("rpmbuild");
+    command
+        .current_dir(&work)
+        .env("QUORATE_TREE", out.join("tree"));
+    for directory in ["_topdir", "_tmppath", "_rpmdir", "_dbpath"] {
+        command.arg(format!("--define={directory} {}", work.display()));
+    }
+    command.arg(format!("--define=_rpmfilename {name}"));
+    output(command.args(["-bb", "quorate.spec"]))?;
+    fs::rename(work.join(&name), out.join(&name))?;
+    fs::remove_dir_all(work)?;
+    Ok(name)
 }
 
 fn output(command: &mut Command) -> Result<String> {
@@ -113,13 +222,33 @@ fn output(command: &mut Command) -> Result<String> {
 mod tests {
     use super::*;
 
+    /// The RPM is only checked on a machine with `rpmbuild`.
     #[test]
-    fn both_packages_install_the_same_program_and_its_completions() {
+    fn all_packages_install_the_same_files() {
         let out = build::target_directory().join("tmp/package-test");
-        write(Path::new("/bin/echo"), &out).unwrap();
-        let script = "sha256sum --quiet -c SHA256SUMS; dpkg-deb -x *.deb deb; mkdir tar; tar -C tar -xf *.tar.gz; diff -r deb/usr tar; \
-                      tar/bin/quorate runs; cat tar/share/bash-completion/completions/quorate";
-        let printed = output(Command::new("sh").args(["-ec", script]).current_dir(&out)).unwrap();
-        assert_eq!(printed, "runs\ncompletion bash\n");
+        let quorate = |arguments: &[&str]| {
+            Ok(match arguments {
+                ["--help"] => "Does things\n\nUsage: quorate\n".to_owned(),
+                _ => arguments.join(" ") + "\n",
+            })
+        };
+        let with_rpm = machine::on_path("rpmbuild");
+        write(Path::new("/bin/echo"), &quorate, &out, with_rpm).unwrap();
+        let sh =
+            |script| output(Command::new("sh").args(["-ec", script]).current_dir(&out)).unwrap();
+        let printed = sh(
+            "sha256sum --quiet -c SHA256SUMS; dpkg-deb -x *.deb deb; mkdir tar; tar -C tar -xf *.tar.gz; \
+             diff -r -x '*.service' deb/usr tar; tar/bin/quorate runs; cat tar/share/bash-completion/completions/quorate; \
+             cat deb/usr/lib/systemd/system/* tar/lib/systemd/system/*; zcat tar/share/man/man1/quorate.1.gz | grep -x 'Does things'",
+        );
+        assert_eq!(
+            printed,
+            "runs\ncompletion bash\nlb unit --program /usr/bin/quorate\nlb unit --program /usr/local/bin/quorate\nDoes things\n"
+        );
+        if with_rpm {
+            sh(
+                "grep -q rpm SHA256SUMS; mkdir rpm; cat *.rpm | rpm2archive - | tar -C rpm -xz; diff -r deb rpm",
+            );
+        }
     }
 }
