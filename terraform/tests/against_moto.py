@@ -634,8 +634,22 @@ def five_masters(run):
     run.that(zones == ["a", "b", "c", "a", "b"], "five masters over three zones, by their numbers", zones)
     addresses = cluster["endpoint"]["balancer"]["addresses"]
     run.that(sorted(addresses.values()) == ["10.20.0.250", "10.20.16.250", "10.20.32.250"], "the balancer's addresses are those that were asked for", addresses)
+    backup_bucket(run, folder)
     folder.destroy()
     run.gone()
+
+
+def backup_bucket(run, folder):
+    """Enables the bucket for backups in an existing cluster."""
+    (folder.path / "backups_override.tf").write_text('module "control_plane" {\n  backup_bucket = { name = "demo-backups" }\n}\n')
+    (folder.path / "backups.tf").write_text('output "backup_url" {\n  value = module.control_plane.backup_url\n}\n')
+    changes, _ = folder.plan()
+    others = {address: each["change"]["actions"] for address, each in changes.items() if (each["name"], each["change"]["actions"]) != ("backups", ["create"])}
+    run.that(changes and not others, "enabling the backup bucket changes no existing resource", others)
+    folder.apply()
+    run.no_changes(folder)
+    url = folder.outputs()["backup_url"]
+    run.that(url == f"s3://demo-backups/backups?region={REGION}", "the URL for the cluster file has the bucket's region", url)
 
 
 PAUSE = """

@@ -1,5 +1,5 @@
-# AWS permissions of the machines: none, unless you attach policies. The instance profiles always exist, because adding a profile to a machine later
-# changes the machine, and attaching a policy to a role does not.
+# AWS permissions of the machines: none, unless you attach policies or enable the backup bucket (backups.tf). The instance profiles always exist,
+# because adding a profile to a machine later changes the machine, and attaching a policy to a role does not.
 
 data "aws_iam_policy_document" "ec2" {
   statement {

@@ -84,3 +84,13 @@ output "private_zone_id" {
   description = "The new private zone, with `dns = \"private_zone\"`."
   value       = one(aws_route53_zone.private[*].zone_id)
 }
+
+output "backup_url" {
+  description = "With `backup_bucket`: the value of `backups.s3` in the cluster file, and of `--s3` in `quorate backup`."
+  value       = one([for bucket in aws_s3_bucket.backups : "s3://${bucket.bucket}/${var.backup_bucket.prefix}?region=${bucket.region}"])
+}
+
+output "backup_policy" {
+  description = "With `backup_bucket`: the IAM policy that allows uploads, as JSON. The module's role has it already. Add it to the role of an adopted machine."
+  value       = one(aws_iam_role_policy.backups[*].policy)
+}

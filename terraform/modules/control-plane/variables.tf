@@ -156,6 +156,39 @@ variable "iam_permissions_boundary" {
   default     = null
 }
 
+# Backups
+
+variable "backup_bucket" {
+  description = <<-EOT
+    Creates an S3 bucket for backups, to which control-plane nodes can only upload. Default: no bucket.
+    - `name`: the bucket's name, unique across all AWS accounts. A change does not affect an existing bucket.
+    - `prefix`: nodes can only write below it. Default: `backups`.
+    - `noncurrent_days`: how long S3 keeps a backup after it was overwritten or pruned. Default: 90, at least 30.
+  EOT
+  type = object({
+    name            = string
+    prefix          = optional(string, "backups")
+    noncurrent_days = optional(number, 90)
+  })
+  default = null
+
+  validation {
+    condition     = var.backup_bucket == null ? true : can(regex("^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$", var.backup_bucket.name))
+    error_message = "The bucket's name must have 3 to 63 characters (a-z, 0-9 and -), and not start or end with -. Dots are not allowed, because S3's TLS certificate does not cover such host names."
+  }
+
+  validation {
+    # The prefix is part of a URL and of an IAM policy, where characters such as * and ? have a meaning.
+    condition     = var.backup_bucket == null ? true : alltrue([for part in split("/", var.backup_bucket.prefix) : can(regex("^[A-Za-z0-9][A-Za-z0-9._-]*$", part))])
+    error_message = "Expected a prefix such as backups or clusters/prod, without / at either end. Each part starts with a letter or digit, and contains only letters, digits, ., _ and -."
+  }
+
+  validation {
+    condition     = var.backup_bucket == null ? true : var.backup_bucket.noncurrent_days >= 30 && floor(var.backup_bucket.noncurrent_days) == var.backup_bucket.noncurrent_days
+    error_message = "Expected a whole number of at least 30 for noncurrent_days: an overwritten backup can only be recovered during this time."
+  }
+}
+
 # Workers
 
 variable "worker_count" {
