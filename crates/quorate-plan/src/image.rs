@@ -25,6 +25,33 @@ impl<'a> Image<'a> {
     }
 }
 
+/// The name under which containerd stores an image that a pod names like this: with a registry, and with either a digest or a tag.
+pub fn canonical(reference: &str) -> String {
+    let image = Image::of(reference);
+    if image.name.is_empty() {
+        return reference.to_owned();
+    }
+    let repository = image.repository;
+    let (first, rest) = repository.split_once('/').unwrap_or((repository, ""));
+    let is_host = first == "localhost"
+        || first.contains(|c: char| matches!(c, '.' | ':') || c.is_ascii_uppercase());
+    let (registry, path) = match first {
+        "index.docker.io" => ("docker.io", rest),
+        _ if is_host => (first, rest),
+        _ => ("docker.io", repository),
+    };
+    let name = match (registry, path) {
+        ("docker.io", "") => format!("docker.io/library/{}", image.name),
+        (_, "") => format!("{registry}/{}", image.name),
+        _ => format!("{registry}/{path}/{}", image.name),
+    };
+    match (reference.split_once('@'), image.tag) {
+        (Some((_, digest)), _) => format!("{name}@{digest}"),
+        (None, "") => format!("{name}:latest"),
+        (None, tag) => format!("{name}:{tag}"),
+    }
+}
+
 /// The major and minor version in the tag of an image, if it has them.
 pub fn minor_version(reference: &str) -> Option<(u32, u32)> {
     let mut numbers = Image::of(reference).tag.trim_start_matches('v').split('.');
@@ -34,6 +61,29 @@ pub fn minor_version(reference: &str) -> Option<(u32, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn references_are_named_as_containerd_stores_them() {
+        for (reference, expected) in [
+            ("busybox", "docker.io/library/busybox:latest"),
+            ("busybox:1.37", "docker.io/library/busybox:1.37"),
+            ("busybox@sha256:ab", "docker.io/library/busybox@sha256:ab"),
+            ("calico/node:v3", "docker.io/calico/node:v3"),
+            ("docker.io/busybox", "docker.io/library/busybox:latest"),
+            ("index.docker.io/a:1", "docker.io/library/a:1"),
+            ("index.docker.io/a/b:1", "docker.io/a/b:1"),
+            ("quay.io/a/b:v1@sha256:ab", "quay.io/a/b@sha256:ab"),
+            ("localhost/x", "localhost/x:latest"),
+            ("localhost:5000", "docker.io/library/localhost:5000"),
+            ("host:5000/x", "host:5000/x:latest"),
+            ("Host/x:1", "Host/x:1"),
+            ("registry.k8s.io/a/b/c:1", "registry.k8s.io/a/b/c:1"),
+            ("", ""),
+        ] {
+            assert_eq!(canonical(reference), expected);
+            assert_eq!(canonical(expected), expected);
+        }
+    }
 
     #[test]
     fn ports_and_digests_are_no_tags() {

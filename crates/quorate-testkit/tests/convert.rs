@@ -4,12 +4,13 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_plan::{
-    Goal, Intent, Observation, Refusal, Seen,
+    Goal, HostState, Intent, Observation, Refusal, Seen,
     event::Verdict,
     intent::Landmark,
     observation::{Arguments, Caller, HostConversion},
     plan,
     spec::BringUp,
+    step::Ensure,
 };
 use quorate_testkit::{
     World,
@@ -197,4 +198,42 @@ async fn a_kubelet_that_would_differ_does_not_join() {
     assert_eq!(etcd.members.len(), 1);
     let (_, text) = converted(&own, &own).await;
     assert!(text.ends_with("done"), "{text}");
+}
+
+/// An existing cluster with one control-plane node, and the intent to convert it to `wanted`.
+async fn existing(wanted: Cluster) -> (Shared, Intent) {
+    let single = Cluster {
+        masters: 1,
+        ..cluster(false)
+    };
+    let shared = Shared::new(World::new(&single.spec()));
+    let run = apply(&shared, &single.intent(), operator(1), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    shared.change(|world| {
+        world.somebody_elses();
+        world.know(&wanted.spec());
+    });
+    let intent = Intent {
+        goal: Goal::Convert { pause_after: None },
+        ..wanted.intent()
+    };
+    (shared, intent)
+}
+
+#[tokio::test(start_paused = true)]
+async fn images_are_planned_as_containerd_stores_them() {
+    let (shared, intent) = existing(cluster(false)).await;
+    let seen = shared.change(|world| {
+        let kube = world.kube_mut(&node("cp-1")).expect("it serves");
+        kube.foreign.images.insert("calico/node:v3".into());
+        world.observe(&intent)
+    });
+    let mut images = BTreeSet::new();
+    for step in plan(&intent, &seen).plan.steps() {
+        if let Ensure::Host(HostState::Images(state)) = &step.ensure {
+            images.extend(state.images.clone());
+        }
+    }
+    assert!(images.contains("docker.io/calico/node:v3"), "{images:?}");
+    assert!(!images.contains("calico/node:v3"), "{images:?}");
 }

@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
-    Permit, Refusal, image::Image, observation::UpgradeRecord, rehearsal::FILES, state,
+    Permit, Refusal,
+    image::{Image, canonical},
+    observation::UpgradeRecord,
+    rehearsal::FILES,
+    state,
     version::Version,
 };
 
@@ -171,6 +175,7 @@ pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), A
         .cloned()
         .partition(|image| bundle.images.values().any(|own| own == image));
     images::of_bundle(work, &bundle.id, &bundled).await?;
+    let others: BTreeSet<String> = others.iter().map(|image| canonical(image)).collect();
     let present = facts::list_images(work.tools, false, TOOL_WITHIN).await?;
     let missing: Vec<&str> = others.difference(&present).map(String::as_str).collect();
     for (pulled, image) in missing.iter().enumerate() {

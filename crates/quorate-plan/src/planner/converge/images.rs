@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     Goal, NodeName,
+    image::canonical,
     planner::Draft,
     rehearsal::FILES,
     seen::Missing,
@@ -57,7 +58,9 @@ impl Convergence<'_> {
         bundled.insert(self.bundled("pause"));
         let mut found = vec![images(bundled, None)];
         if !others.is_empty() {
-            found.push(images(others, source));
+            // Hosts compare these references with containerd's list.
+            let stored = others.iter().map(|image| canonical(image)).collect();
+            found.push(images(stored, source));
         }
         Ok(found)
     }
