@@ -237,3 +237,65 @@ async fn images_are_planned_as_containerd_stores_them() {
     assert!(images.contains("docker.io/calico/node:v3"), "{images:?}");
     assert!(!images.contains("calico/node:v3"), "{images:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_in_use_is_not_pointed_to_a_load_balancer_without_backends() {
+    for (balancers, shares) in [(1, false), (0, true)] {
+        let wanted = Cluster {
+            balancers,
+            shared: shares,
+            ..cluster(false)
+        };
+        let (shared, mut intent) = existing(wanted).await;
+        let seen = shared.change(|world| {
+            let kube = world.kube_mut(&node("cp-1")).expect("it serves");
+            kube.kubeadm.as_mut().expect("it has one").endpoint = "API.demo.internal".into();
+            world.resolves = [address("10.0.0.11")].into();
+            world.observe(&intent)
+        });
+        intent.spec.hosts_file = true;
+        let refused = plan(&intent, &seen).refused;
+        let [refusal] = refused.as_slice() else {
+            panic!("{refused:?}");
+        };
+        let text = refusal.to_string();
+        assert!(text.contains("on cp-1, w-1"), "{text}");
+        assert!(text.contains("write `hostsFile: unmanaged`"), "{text}");
+        intent.spec.hosts_file = false;
+        assert_eq!(plan(&intent, &seen).refused, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_keeps_a_shared_address_that_the_original_name_resolves_to() {
+    let wanted = Cluster {
+        shared: true,
+        ..cluster(false)
+    };
+    let (shared, mut intent) = existing(wanted).await;
+    intent.goal = Goal::Convert {
+        pause_after: Some(Landmark::Certificate),
+    };
+    let run = apply(&shared, &intent, operator(2), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    intent.goal = Goal::Unconvert;
+    let releases = |seen: &Observation| {
+        let planning = plan(&intent, seen);
+        assert_eq!(planning.refused, []);
+        let stages = planning.plan.stages;
+        stages
+            .iter()
+            .any(|stage| stage.title == "Stop sharing the address")
+    };
+    let mut seen = shared.change(|world| world.observe(&intent));
+    assert!(releases(&seen));
+    let Seen::Known {
+        value: Some(backup),
+        ..
+    } = &mut told(&mut seen, "cp-1").backup
+    else {
+        panic!("cp-1 has no backup");
+    };
+    backup.objects.as_mut().expect("it has them").endpoint = "api.demo.internal:6443".into();
+    assert!(!releases(&seen));
+}

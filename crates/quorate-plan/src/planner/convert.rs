@@ -6,7 +6,7 @@
 
 pub mod adoption;
 pub(super) mod census;
-mod endpoint;
+pub(super) mod endpoint;
 mod foreseen;
 mod inherited;
 pub(super) mod obstacles;

@@ -2,11 +2,11 @@
 //! Start at [`plan`].
 //!
 //! Everything that was installed for the new control-plane nodes and the load balancer stays, but the cluster no longer uses it. The hosts stop
-//! sharing an address.
+//! sharing an address, unless the name of the original endpoint resolves to it.
 
 use super::{
     Draft,
-    convert::{Foreign, lead_proxies},
+    convert::{Foreign, endpoint, lead_proxies},
     preflight,
 };
 use crate::{
@@ -85,7 +85,8 @@ fn draft_way_back(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Res
     };
     let steps = workers.iter().map(|worker| aside(&worker.name)).collect();
     draft.stage(seen, "Archive the backups of the workers", None, steps);
-    if foreign.intent.spec.shared_address().is_some() {
+    if foreign.intent.spec.shared_address().is_some() && !endpoint::needs_shared_address(&foreign)?
+    {
         let sharers = foreign.intent.spec.balancers().map(|(node, _)| node);
         let steps = sharers.filter(|node| seen.host(node).is_ok()).map(|node| {
             foreign.step(

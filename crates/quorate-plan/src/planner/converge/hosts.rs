@@ -27,6 +27,11 @@ impl Convergence<'_> {
                 }
                 _ => BTreeMap::new(),
             };
+        for address in hosts_file.values() {
+            if let Some(refusal) = self.line_cuts_off(*address) {
+                draft.refuse(refusal);
+            }
+        }
         let mut steps = Vec::new();
         for (node, _, role) in self.spec.machines() {
             if !self.meant(node) {
@@ -77,6 +82,65 @@ impl Convergence<'_> {
         }
         draft.stage(self.seen, "Prepare the hosts", None, steps);
         old_address::follow(self.intent, self.seen, draft);
+    }
+
+    /// Refuses to point a name that running nodes use to an address that does not serve them. The line is not postponed either: no node has tried that
+    /// address before the line exists, and no rollback removes the line.
+    fn line_cuts_off(&self, address: IpAddr) -> Option<Refusal> {
+        let endpoint = &self.spec.endpoint;
+        let config = self.seen.api().ok()??.kubeadm.get().ok()?.as_ref()?;
+        let used = config.endpoint.as_str();
+        let (name, port) = used.rsplit_once(':').unwrap_or((used, "6443"));
+        let same_port = port.parse() == Ok(endpoint.port);
+        if !name.eq_ignore_ascii_case(&endpoint.host) || (same_port && self.forwards_at(address)) {
+            return None;
+        }
+        let redirected = |node: &NodeName| {
+            let facts = self.seen.host(node).ok()?;
+            let sight = facts.endpoint.get().ok()?.as_ref()?;
+            // The owner's lines come before Quorate's, so clients keep their address.
+            let listed = sight.hosts_lines.get().is_ok_and(|lines| !lines.is_empty());
+            Some(!listed && !sight.resolves.is_empty() && !sight.resolves.contains(&address))
+        };
+        let nodes = self
+            .spec
+            .control_plane
+            .keys()
+            .chain(self.spec.workers.keys());
+        let nodes: Vec<&str> = nodes
+            .filter(|node| self.meant(node) && situation::foreign(self.seen, node))
+            .filter(|node| redirected(node) == Some(true))
+            .map(NodeName::as_str)
+            .collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let way = if same_port {
+            "write `hostsFile: unmanaged`, and change the name's DNS record when the load balancer forwards".to_owned()
+        } else {
+            format!("write `port: {port}`, or choose another name for the endpoint")
+        };
+        Some(Refusal::NotConvertible {
+            what: "endpoint.hostsFile of the cluster file".into(),
+            seen: format!(
+                "`managed` would point `{}` to {address} on {}, but the cluster uses that name, and no API server responds at {address}:{port}",
+                endpoint.host,
+                nodes.join(", ")
+            ),
+            way,
+            mendable: true,
+        })
+    }
+
+    /// Whether one of Quorate's load balancers forwards from that address to an API server.
+    fn forwards_at(&self, address: IpAddr) -> bool {
+        self.spec.balancers().any(|(node, machine)| {
+            self.seen.host(node).is_ok_and(|facts| {
+                let shares = facts.sharing.get().is_ok_and(|own| own.share.is_some());
+                let up = matches!(facts.balancer.get(), Ok(Some(own)) if own.active && !own.up.is_empty());
+                up && (shares || machine.address == address)
+            })
+        })
     }
 
     /// Kernel settings of a host. Without the bridge setting, kube-proxy's rules do not apply when pods on the same node connect to each other

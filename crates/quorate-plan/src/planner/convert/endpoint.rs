@@ -99,7 +99,27 @@ pub(super) fn in_use_until_balanced(foreign: &Foreign<'_>) -> Result<bool, Missi
     let spec = &foreign.intent.spec;
     let before = foreign.old_endpoint()?;
     let host = before.rsplit_once(':').map_or(before, |(host, _)| host);
-    Ok(host == spec.endpoint.host && spec.balancer != BalancerSpec::External)
+    Ok(host.eq_ignore_ascii_case(&spec.endpoint.host) && spec.balancer != BalancerSpec::External)
+}
+
+/// Whether nodes still need the shared address after a rollback: the cluster's original endpoint has the same name, and that now resolves to it.
+///
+/// # Errors
+/// [`Missing`] if the original endpoint was not observed, or what its name resolves to on a node.
+pub(in crate::planner) fn needs_shared_address(foreign: &Foreign<'_>) -> Result<bool, Missing> {
+    let Some(address) = foreign.intent.spec.shared_address() else {
+        return Ok(false);
+    };
+    if !in_use_until_balanced(foreign)? {
+        return Ok(false);
+    }
+    for node in foreign.proxies()? {
+        let sight = foreign.seen.host(&node)?.endpoint.get()?.as_ref();
+        if sight.is_some_and(|sight| sight.resolves.contains(&address)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Nodes in the file that get no response from the endpoint.
