@@ -445,6 +445,7 @@ fn may_pass(refusal: &Refusal) -> bool {
             | RefusalCode::EndpointHairpin
             | RefusalCode::EndpointRecords
             | RefusalCode::EndpointBypassed
+            | RefusalCode::EndpointUndeclared
     )
 }
 

@@ -9,13 +9,16 @@ mod kubelet;
 mod roles;
 mod sharing;
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Intent, MemberId, NodeName, Observation,
-    observation::{ApiView, EndpointAnswer, Target},
+    observation::{ApiView, Target},
     quorum::{Quorum, needed},
     seen::Missing,
     spec::{BalancerSpec, Cni},
@@ -48,6 +51,10 @@ pub struct Assessment {
     pub survives_balancer_loss: Option<bool>,
     /// The shared address of the control-plane nodes, if there is one.
     pub shared_address: Option<SharedAddress>,
+    /// Nodes on which the endpoint's name resolves to an address that the file does not have, with address and source. This is no problem, because NAT in
+    /// front of the load balancer looks the same. `tolerance` assumes that the address forwards to the load balancer.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub undeclared_endpoint: BTreeMap<NodeName, String>,
     /// Differences from the file.
     pub problems: Vec<Problem>,
     /// Facts that could not be observed, and why.
@@ -174,6 +181,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
             BalancerSpec::External | BalancerSpec::Dns | BalancerSpec::Nlb { .. } => None,
         },
         shared_address: sharing::held(intent, seen),
+        undeclared_endpoint: crate::bypass::undeclared(intent, seen),
         problems,
         unseen,
         nearest_expiry,
@@ -390,42 +398,6 @@ impl Judge<'_> {
                     node,
                     format!("load balancer: backend {other} is no control-plane node of the cluster file"),
                 );
-            }
-        }
-    }
-
-    fn endpoint(&mut self) {
-        let name = self.intent.spec.endpoint.to_string();
-        for node in self
-            .intent
-            .spec
-            .control_plane
-            .keys()
-            .chain(self.intent.spec.workers.keys())
-        {
-            match self.seen.host(node).and_then(|facts| facts.endpoint.get()) {
-                Ok(Some(sight)) if sight.resolves.is_empty() => {
-                    self.problem(node, format!("`{name}` does not resolve"))
-                }
-                Ok(Some(sight)) => match &sight.answer {
-                    EndpointAnswer::Apiserver(readyz) if readyz.ready => {}
-                    EndpointAnswer::Apiserver(readyz) => self.problem(
-                        node,
-                        format!(
-                            "/readyz through {name}: expected ok, seen {}",
-                            readyz.status
-                        ),
-                    ),
-                    EndpointAnswer::Nobody => {
-                        self.problem(node, format!("{name} does not respond"));
-                    }
-                    // The host is not in the cluster yet, which is reported separately.
-                    EndpointAnswer::Somebody => {}
-                },
-                Ok(None) => self
-                    .unseen
-                    .push(Missing::not_looked(format!("the endpoint from {node}"))),
-                Err(_) => {}
             }
         }
     }

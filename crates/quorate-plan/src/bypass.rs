@@ -2,6 +2,8 @@
 //!
 //! This works for as long as that node lives. A line in `/etc/hosts` from the time of a single control-plane node takes precedence over DNS, and over
 //! the lines that Quorate manages.
+//!
+//! [`undeclared`] finds addresses that the cluster file does not have at all.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -66,18 +68,64 @@ pub(crate) fn found(intent: &Intent, seen: &Observation) -> BTreeMap<NodeName, B
         .collect()
 }
 
-fn of(spec: &Spec, facts: &HostFacts) -> Option<Bypass> {
-    let sight = facts.endpoint.get().ok()?.as_ref()?;
-    let lines: Option<&BTreeSet<HostsLine>> = sight.hosts_lines.get().ok();
-    let managed = |names: &BTreeMap<String, IpAddr>| names.contains_key(&spec.endpoint.host);
-    let listed = || lines.into_iter().flatten().map(|line| line.address);
-    // Once Quorate has written its line, the host no longer queries DNS for the name.
-    let resolves: BTreeSet<IpAddr> =
-        if spec.hosts_file && !facts.hosts_file.get().is_ok_and(managed) {
-            listed().collect()
-        } else {
-            sight.resolves.clone()
+/// Control-plane nodes and workers on which the name resolves to neither Quorate's load balancer nor a control-plane node, each with the addresses and
+/// their sources. Such an address may be NAT in front of the load balancer, or an old proxy with one backend: no observation distinguishes them.
+pub(crate) fn undeclared(intent: &Intent, seen: &Observation) -> BTreeMap<NodeName, String> {
+    let spec = &intent.spec;
+    let single = spec.control_plane.len() < 2;
+    if single || spec.balancers().next().is_none() || spec.endpoint.host.parse::<IpAddr>().is_ok() {
+        return BTreeMap::new();
+    }
+    let machines = spec.balancers().chain(&spec.control_plane);
+    let mut known: BTreeSet<IpAddr> = machines.map(|(_, machine)| machine.address).collect();
+    known.extend(spec.shared_address());
+    let on = |node: &NodeName| {
+        let (resolves, lines) = resolved(spec, seen.host(node).ok()?)?;
+        let sourced = |address: &IpAddr| {
+            let mut listed = lines.into_iter().flatten();
+            match listed.find(|line| line.address == *address) {
+                Some(line) => format!("{address} by line {} of /etc/hosts", line.number),
+                None => format!("{address} by {}", lines.map_or("its resolver", |_| "DNS")),
+            }
         };
+        // A line of Quorate's own is no finding here: the next plan corrects it.
+        let own = seen.host(node).ok()?.hosts_file.get().ok();
+        let own = own.and_then(|names| names.get(&spec.endpoint.host));
+        let own = own.filter(|_| spec.hosts_file);
+        let others = resolves
+            .difference(&known)
+            .filter(|address| Some(*address) != own);
+        let others: Vec<String> = others.map(sourced).collect();
+        (!others.is_empty()).then(|| (node.clone(), others.join(", ")))
+    };
+    let nodes = spec.control_plane.keys().chain(spec.workers.keys());
+    nodes.filter_map(on).collect()
+}
+
+/// What the name resolves to on a prepared host, and the owner's lines of `/etc/hosts` for it, if they are known.
+fn resolved<'a>(
+    spec: &Spec,
+    facts: &'a HostFacts,
+) -> Option<(BTreeSet<IpAddr>, Option<&'a BTreeSet<HostsLine>>)> {
+    let sight = facts.endpoint.get().ok()?.as_ref()?;
+    let lines = sight.hosts_lines.get().ok();
+    let managed = |names: &BTreeMap<String, IpAddr>| names.contains_key(&spec.endpoint.host);
+    // Once Quorate has written its line, the host no longer queries DNS for the name.
+    let resolves = if spec.hosts_file && !facts.hosts_file.get().is_ok_and(managed) {
+        lines
+            .into_iter()
+            .flatten()
+            .map(|line| line.address)
+            .collect()
+    } else {
+        sight.resolves.clone()
+    };
+    Some((resolves, lines))
+}
+
+fn of(spec: &Spec, facts: &HostFacts) -> Option<Bypass> {
+    let (resolves, lines) = resolved(spec, facts)?;
+    let listed = || lines.into_iter().flatten().map(|line| line.address);
     let to: BTreeMap<NodeName, IpAddr> = spec
         .control_plane
         .iter()

@@ -183,6 +183,20 @@ macro_rules! refusal_table {
         "`{name}` has to point to {declared}. It points to a single control-plane node and fails with it:{}",
         lines(nodes.iter().map(|(node, bypass)| format!("on {node}: to {bypass}")));
 
+    /// On some hosts the endpoint's name resolves to an address that the cluster file does not have.
+    EndpointUndeclared = "endpoint-undeclared", accepted {
+        /// The existing control-plane node.
+        node: NodeName,
+        /// The name.
+        name: String,
+        /// What the endpoint's name has to point to, according to the cluster file.
+        declared: String,
+        /// The other addresses with their sources, by host.
+        nodes: BTreeMap<NodeName, String>,
+    } =>
+        "`{name}` has to point to {declared}. It points to another address; accept that only if the address forwards there:{}",
+        lines(nodes.iter().map(|(node, to)| format!("on {node}: to {to}")));
+
     /// The load balancer does not forward a control-plane node's connections back to the same node.
     EndpointHairpin = "endpoint-hairpin" {
         /// The control-plane node.

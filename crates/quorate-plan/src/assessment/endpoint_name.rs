@@ -1,11 +1,47 @@
-//! Compares what the endpoint's name resolves to with the cluster file.
+//! Checks that the endpoint responds, and compares what its name resolves to with the cluster file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Judge;
-use crate::{NodeName, spec::BalancerSpec};
+use crate::{NodeName, observation::EndpointAnswer, seen::Missing, spec::BalancerSpec};
 
 impl Judge<'_> {
+    pub(super) fn endpoint(&mut self) {
+        let name = self.intent.spec.endpoint.to_string();
+        for node in self
+            .intent
+            .spec
+            .control_plane
+            .keys()
+            .chain(self.intent.spec.workers.keys())
+        {
+            match self.seen.host(node).and_then(|facts| facts.endpoint.get()) {
+                Ok(Some(sight)) if sight.resolves.is_empty() => {
+                    self.problem(node, format!("`{name}` does not resolve"))
+                }
+                Ok(Some(sight)) => match &sight.answer {
+                    EndpointAnswer::Apiserver(readyz) if readyz.ready => {}
+                    EndpointAnswer::Apiserver(readyz) => self.problem(
+                        node,
+                        format!(
+                            "/readyz through {name}: expected ok, seen {}",
+                            readyz.status
+                        ),
+                    ),
+                    EndpointAnswer::Nobody => {
+                        self.problem(node, format!("{name} does not respond"));
+                    }
+                    // The host is not in the cluster yet, which is reported separately.
+                    EndpointAnswer::Somebody => {}
+                },
+                Ok(None) => self
+                    .unseen
+                    .push(Missing::not_looked(format!("the endpoint from {node}"))),
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Reports hosts whose clients fail together with one control-plane node, because the endpoint's name points to that node.
     pub(super) fn bypasses(&mut self) {
         let spec = &self.intent.spec;

@@ -125,6 +125,15 @@ pub fn verdict(
         }
         (None, BalancerSpec::Quorate { .. } | BalancerSpec::Shared { .. }) => {}
     }
+    if !assessment.undeclared_endpoint.is_empty() {
+        out += &format!(
+            "  not verified: it only survives a loss if these addresses of `{}` forward to Quorate's load balancer\n",
+            spec.endpoint.host
+        );
+        for (node, to) in &assessment.undeclared_endpoint {
+            out += &format!("    on {node}: {}\n", escape::text(to));
+        }
+    }
     if let Some(shared) = &assessment.shared_address {
         let holders: Vec<&str> = shared.holders.iter().map(NodeName::as_str).collect();
         let held = match holders.as_slice() {

@@ -79,9 +79,21 @@ pub(super) fn bypasses(foreign: &Foreign<'_>) -> BTreeMap<NodeName, Bypass> {
 }
 
 fn bypassed(foreign: &Foreign<'_>, draft: &mut Draft) {
+    let spec = &foreign.intent.spec;
+    let nodes = bypass::undeclared(foreign.intent, foreign.seen);
+    if !nodes.is_empty() {
+        let refusal = Refusal::EndpointUndeclared {
+            node: foreign.original.name.clone(),
+            name: spec.endpoint.host.clone(),
+            declared: bypass::declared(spec),
+            nodes,
+        };
+        if !refusal.accepted(&foreign.intent.accepted) {
+            draft.refuse(refusal);
+        }
+    }
     let nodes = bypasses(foreign);
     if !nodes.is_empty() {
-        let spec = &foreign.intent.spec;
         draft.refuse(Refusal::EndpointBypassed {
             name: spec.endpoint.host.clone(),
             declared: bypass::declared(spec),

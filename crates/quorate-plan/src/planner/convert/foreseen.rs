@@ -274,6 +274,12 @@ fn endpoint_note(
     };
     note("endpoint", what);
     if endpoint::in_use_until_balanced(foreign)? {
+        for (node, to) in crate::bypass::undeclared(foreign.intent, foreign.seen) {
+            let what = format!(
+                "on {node} it points to {to}: `convert` asks you to change or accept that when the load balancer forwards"
+            );
+            note("endpoint", what);
+        }
         for (node, mut bypass) in endpoint::bypasses(foreign) {
             // If it ran now, the command would break the only way to the API.
             bypass.command = None;
