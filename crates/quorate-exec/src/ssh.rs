@@ -19,7 +19,7 @@ mod login;
 mod send;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -306,28 +306,6 @@ impl SshHosts {
                 .await
         };
         deliver.await.map_err(|failure| host_error(on, &failure))
-    }
-
-    /// Gets the images that a node of the cluster runs. The host pulls them, or this machine transfers them from that node.
-    async fn bring_images(
-        &self,
-        on: &NodeName,
-        of: &NodeName,
-        images: &BTreeSet<String>,
-        progress: &mut dyn FnMut(String),
-    ) -> Result<(), HostError> {
-        let bring = async {
-            let (from, to) = (self.host(of)?.way.look()?, self.host(on)?.way.look()?);
-            let way = images::Way {
-                control: &self.common.control,
-                hash: self.common.binary.hash(),
-                of,
-                from: &from,
-                to: &to,
-            };
-            way.bring(images, progress).await
-        };
-        bring.await.map_err(|failure| transfer_error(on, &failure))
     }
 
     /// Downloads the host's backup, which the host's step requires.

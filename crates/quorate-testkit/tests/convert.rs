@@ -10,7 +10,7 @@ use quorate_plan::{
     observation::{Arguments, Caller, HostConversion},
     plan,
     spec::BringUp,
-    step::Ensure,
+    step::{Ensure, Place},
 };
 use quorate_testkit::{
     World,
@@ -298,4 +298,23 @@ async fn a_rollback_keeps_a_shared_address_that_the_original_name_resolves_to() 
     };
     backup.objects.as_mut().expect("it has them").endpoint = "api.demo.internal:6443".into();
     assert!(!releases(&seen));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_nodes_have_their_images_before_an_existing_node_is_changed() {
+    let (shared, intent) = existing(cluster(false)).await;
+    let seen = shared.change(|world| world.observe(&intent));
+    let stages = plan(&intent, &seen).plan.stages;
+    let old = [node("cp-1"), node("w-1")].map(Place::Host);
+    let changes = stages
+        .iter()
+        .position(|stage| stage.steps.iter().any(|step| old.contains(&step.on)));
+    let images = stages.iter().rposition(|stage| {
+        let mut steps = stage.steps.iter();
+        steps.any(|step| matches!(step.ensure, Ensure::Host(HostState::Images(_))))
+    });
+    assert!(
+        images.is_some() && images < changes,
+        "{images:?}, {changes:?}"
+    );
 }

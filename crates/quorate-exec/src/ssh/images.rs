@@ -11,10 +11,13 @@ use tokio::{
 };
 
 use super::{
+    SshHosts,
     channel::{GREETING_MAX, Process, greeting},
     command::{Control, SshAccess, export_script, import_script, pull_script},
     failure::SshFailure,
+    transfer_error,
 };
+use crate::seam::HostError;
 
 /// Time limit for pulling one image. The host's own limit is shorter.
 const PULL_MAX: Duration = Duration::from_secs(660);
@@ -36,10 +39,66 @@ pub(crate) struct Way<'a> {
     pub(crate) control: &'a Control,
     /// Hash of the binary on the hosts.
     pub(crate) hash: &'a str,
-    /// The node that has the images.
+    /// The node that is asked first.
     pub(crate) of: &'a NodeName,
     pub(crate) from: &'a SshAccess,
+    /// The hosts that are asked for an image that `of` lacks: a pod may never have run there.
+    pub(crate) others: Vec<(&'a NodeName, SshAccess)>,
     pub(crate) to: &'a SshAccess,
+}
+
+/// The side on which a transfer failed.
+enum Failed {
+    /// Another source may work.
+    Source(SshFailure),
+    Target(SshFailure),
+}
+
+/// Tries `first`, then the other sources, until a transfer works or the target fails. If no source works, the error is that of `first`.
+async fn from_any<S>(
+    first: S,
+    others: impl IntoIterator<Item = S>,
+    mut transfer: impl AsyncFnMut(S) -> Result<(), Failed>,
+) -> Result<(), SshFailure> {
+    let mut reported = None;
+    for source in [first].into_iter().chain(others) {
+        match transfer(source).await {
+            Ok(()) => return Ok(()),
+            Err(Failed::Target(failure)) => return Err(failure),
+            Err(Failed::Source(failure)) => reported = reported.or(Some(failure)),
+        }
+    }
+    Err(reported.expect("the first source was tried"))
+}
+
+impl SshHosts {
+    /// Gets the images that a node of the cluster runs. The host pulls them, or this machine transfers them from a node that has them.
+    pub(super) async fn bring_images(
+        &self,
+        on: &NodeName,
+        of: &NodeName,
+        images: &BTreeSet<String>,
+        progress: &mut dyn FnMut(String),
+    ) -> Result<(), HostError> {
+        let bring = async {
+            let (from, to) = (self.host(of)?.way.look()?, self.host(on)?.way.look()?);
+            let others = self
+                .hosts
+                .iter()
+                .filter(|(node, _)| *node != of && *node != on);
+            let others = others.filter_map(|(node, host)| Some((node, host.way.look().ok()?)));
+            let way = Way {
+                control: &self.common.control,
+                hash: self.common.binary.hash(),
+                of,
+                from: &from,
+                others: others.collect(),
+                to: &to,
+            };
+            way.bring(images, progress).await
+        };
+        bring.await.map_err(|failure| transfer_error(on, &failure))
+    }
 }
 
 impl Way<'_> {
@@ -60,12 +119,16 @@ impl Way<'_> {
             });
         }
         for (image, why) in self.pull(images, progress).await? {
-            let transferred = self.transfer(&image, progress).await;
+            let others = self.others.iter().map(|(node, access)| (*node, access));
+            let transferred = from_any((self.of, self.from), others, async |(of, from)| {
+                self.transfer(of, from, &image, &mut *progress).await
+            })
+            .await;
             transferred.map_err(|failure| match failure {
                 SshFailure::Command { detail, .. } => SshFailure::Command {
                     doing: format!("getting image {image}"),
                     detail: format!(
-                        "it could not be pulled ({why}), nor copied from {} ({detail}); let containerd there reach the registry, or \
+                        "it could not be pulled ({why}), nor copied from {} ({detail}) or another node; let containerd there reach the registry, or \
                          import the image with `ctr --namespace k8s.io images import`",
                         self.of
                     ),
@@ -126,24 +189,28 @@ impl Way<'_> {
 
     async fn transfer(
         &self,
+        of: &NodeName,
+        from: &SshAccess,
         image: &str,
         progress: &mut dyn FnMut(String),
-    ) -> Result<(), SshFailure> {
+    ) -> Result<(), Failed> {
         let stalled = || SshFailure::TimedOut {
             detail: format!(
                 "transferring {image}: nothing moved for {} s",
                 STALL_MAX.as_secs()
             ),
         };
-        let mut from = Process::start(self.control, self.from, &export_script(image))?;
+        let mut from =
+            Process::start(self.control, from, &export_script(image)).map_err(Failed::Source)?;
         drop(from.stdin.take());
-        let mut to = Process::start(self.control, self.to, &import_script())?;
+        let mut to =
+            Process::start(self.control, self.to, &import_script()).map_err(Failed::Target)?;
         let mut stdin = to.stdin.take().expect("it was just started");
         let mut block = vec![0; BLOCK_BYTES];
         let (mut total, mut told) = (0, Instant::now());
         loop {
             let read = timeout(STALL_MAX, from.stdout.read(&mut block)).await;
-            let read = read.map_err(|_| stalled())?.unwrap_or(0);
+            let read = read.map_err(|_| Failed::Source(stalled()))?.unwrap_or(0);
             if read == 0 {
                 break;
             }
@@ -151,28 +218,28 @@ impl Way<'_> {
                 Ok(Ok(())) => total += read,
                 // The import ended early. Its own error explains why.
                 Ok(Err(_)) => {
-                    to.success("importing it").await?;
-                    return Err(SshFailure::Lost {
+                    to.success("importing it").await.map_err(Failed::Target)?;
+                    return Err(Failed::Target(SshFailure::Lost {
                         detail: format!("transferring {image}: the import ended early"),
-                    });
+                    }));
                 }
-                Err(_) => return Err(stalled()),
+                Err(_) => return Err(Failed::Target(stalled())),
             }
             if told.elapsed() >= PROGRESS_EVERY {
                 told = Instant::now();
                 let megabytes = total / 1_000_000;
-                progress(format!("{image} from {}: {megabytes} MB", self.of));
+                progress(format!("{image} from {of}: {megabytes} MB"));
             }
         }
         // If the export fails, the import fails as well, with a less helpful error. So check the export first.
-        from.success("exporting it").await?;
+        from.success("exporting it").await.map_err(Failed::Source)?;
         drop(stdin);
         while let Ok(Some(_)) = timeout(UNPACK_MAX, to.line())
             .await
-            .map_err(|_| stalled())?
+            .map_err(|_| Failed::Target(stalled()))?
         {}
-        to.success("importing it").await?;
-        progress(format!("has {image} from {}", self.of));
+        to.success("importing it").await.map_err(Failed::Target)?;
+        progress(format!("has {image} from {of}"));
         Ok(())
     }
 }
@@ -190,6 +257,37 @@ fn is_reference(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn other_nodes_are_asked_until_one_has_the_image_or_the_target_fails() {
+        for (sources, expected, error) in [
+            (["has", "has", "has"], 1, None),
+            (["lacks", "off", "has"], 3, None),
+            (["lacks", "off", "off"], 3, Some("lacks")),
+            (["lacks", "disk full", "has"], 2, Some("disk full")),
+        ] {
+            let mut asked = 0;
+            let [first, others @ ..] = sources;
+            let result = from_any(first, others, async |source: &'static str| {
+                asked += 1;
+                let failure = SshFailure::Lost {
+                    detail: source.into(),
+                };
+                match source {
+                    "has" => Ok(()),
+                    "disk full" => Err(Failed::Target(failure)),
+                    _ => Err(Failed::Source(failure)),
+                }
+            })
+            .await;
+            let detail = match &result {
+                Ok(()) => None,
+                Err(SshFailure::Lost { detail }) => Some(detail.as_str()),
+                Err(other) => panic!("{other}"),
+            };
+            assert_eq!((asked, detail), (expected, error), "{sources:?}");
+        }
+    }
 
     #[test]
     fn references_are_plain_words() {

@@ -14,8 +14,8 @@ pub struct Images {
     pub bundle: String,
     /// The image references.
     pub images: BTreeSet<String>,
-    /// A node that runs these images. They are pulled from their registry; if that fails, they are copied from that node. So each reference keeps the
-    /// content that it has in the cluster.
+    /// A node that runs these images. They are pulled from their registry; if that fails, they are copied from that node, or from another one
+    /// if it lacks them. So each reference keeps the content that it has in the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<NodeName>,
 }

@@ -7,14 +7,14 @@ use std::{
 
 use super::{Convergence, situation};
 use crate::{
-    NodeName, Refusal,
+    Goal, NodeName, Refusal,
     kubeadm::RuntimeSettings,
     observation::HostMark,
     planner::{Draft, old_address, preflight},
     ports,
     spec::Role,
     state::{self, HostState},
-    step::{Reason, Step},
+    step::{Place, Reason, Step},
 };
 
 impl Convergence<'_> {
@@ -80,7 +80,13 @@ impl Convergence<'_> {
                 }
             }
         }
-        draft.stage(self.seen, "Prepare the hosts", None, steps);
+        // If a new host cannot get its images, a conversion ends before it has changed an existing node.
+        let converts = matches!(self.intent.goal, Goal::Convert { .. });
+        let (existing, new): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(|step| {
+            converts && matches!(&step.on, Place::Host(node) if situation::foreign(self.seen, node))
+        });
+        draft.stage(self.seen, "Prepare the hosts", None, new);
+        draft.stage(self.seen, "Prepare the existing nodes", None, existing);
         old_address::follow(self.intent, self.seen, draft);
     }
 
