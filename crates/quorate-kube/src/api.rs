@@ -46,6 +46,8 @@ pub struct Listing<'a> {
     pub content: Content,
     /// The longest page that is accepted, in bytes.
     pub page_bytes_max: usize,
+    /// The number of objects in the first page, before their size is known. The server builds a page completely, even if it is then too long.
+    pub first_page: usize,
     /// The time limit for one page. It detects a server that does not respond, even if the whole list may take long.
     pub page_within: Duration,
     /// The time limit for all pages together.
@@ -59,6 +61,7 @@ impl<'a> Listing<'a> {
             path,
             content: Content::Whole,
             page_bytes_max: ANSWER_BYTES_MAX,
+            first_page: PAGE,
             page_within: within,
             within,
         }
@@ -118,7 +121,7 @@ impl Client {
         mut visit: impl FnMut(Value),
     ) -> Result<String, KubeError> {
         let deadline = tokio::time::Instant::now() + listing.within;
-        let mut limit = PAGE;
+        let mut limit = listing.first_page.clamp(1, PAGE);
         let mut token = String::new();
         loop {
             let mut path = with_query(listing.path, &[("limit", &limit.to_string())]);

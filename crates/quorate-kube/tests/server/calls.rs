@@ -229,6 +229,20 @@ async fn pages_are_bounded_in_bytes_and_not_only_in_objects() {
 }
 
 #[tokio::test]
+async fn after_a_small_first_page_no_page_is_requested_twice() {
+    let server = Server::start(|seen| page(&seen.path, 1_500, 1_000)).await;
+    let listing = Listing {
+        page_bytes_max: 80 << 10,
+        first_page: 40,
+        ..Listing::of("/apis/x/v1/things", SOON)
+    };
+    server.client().each(listing, |_| {}).await.unwrap();
+    let seen = server.seen();
+    let first = seen.iter().filter(|seen| !seen.path.contains("continue="));
+    assert_eq!(first.count(), 1);
+}
+
+#[tokio::test]
 async fn one_object_that_is_too_large_ends_a_list() {
     let server = Server::start(|seen| page(&seen.path, 3, 10_000)).await;
     let listing = Listing {

@@ -24,13 +24,15 @@ use super::{
 };
 use crate::shown;
 
-/// Time limit for all lists together. The operator's machine waits longer than this for an observation. Ten thousand Secrets and 150 MB of
-/// CustomResourceDefinitions take a third of it.
-const CENSUS_MAX: Duration = Duration::from_secs(30);
+/// Time limit for all lists together. The operator's machine waits longer than this for an observation. For 150 MB of
+/// CustomResourceDefinitions, the API server has to deliver about 4 MB per second. With a slower one, the result is unknown.
+const CENSUS_MAX: Duration = Duration::from_secs(40);
 /// Time limit for one page of a list. A server that takes longer counts as unresponsive.
 const PAGE_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum size of a page in bytes.
 const PAGE_BYTES_MAX: usize = 8 << 20;
+/// Number of objects in the first page of a list. Objects of 100 KB fill half of the maximum size.
+const FIRST_PAGE: usize = 40;
 /// How long an empty result is reused.
 const GOOD_FOR: Duration = Duration::from_secs(120);
 /// How long a result with findings, or an error, is reused. It is shorter, because an operator may be fixing the cause.
@@ -208,6 +210,7 @@ async fn stored(
 async fn each(client: &Client, path: &str, mut visit: impl FnMut(&Value)) -> Result<(), KubeError> {
     let listing = Listing {
         page_bytes_max: PAGE_BYTES_MAX,
+        first_page: FIRST_PAGE,
         page_within: PAGE_WITHIN,
         ..Listing::of(path, CENSUS_MAX)
     };
