@@ -4,12 +4,13 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_plan::{
-    Goal, Intent, Observation, Refusal, Seen,
+    Goal, HostState, Intent, Observation, Refusal, Seen,
     event::Verdict,
     intent::Landmark,
     observation::{Arguments, Caller, HostConversion},
     plan,
     spec::BringUp,
+    step::{Ensure, Place},
 };
 use quorate_testkit::{
     World,
@@ -197,4 +198,123 @@ async fn a_kubelet_that_would_differ_does_not_join() {
     assert_eq!(etcd.members.len(), 1);
     let (_, text) = converted(&own, &own).await;
     assert!(text.ends_with("done"), "{text}");
+}
+
+/// An existing cluster with one control-plane node, and the intent to convert it to `wanted`.
+async fn existing(wanted: Cluster) -> (Shared, Intent) {
+    let single = Cluster {
+        masters: 1,
+        ..cluster(false)
+    };
+    let shared = Shared::new(World::new(&single.spec()));
+    let run = apply(&shared, &single.intent(), operator(1), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    shared.change(|world| {
+        world.somebody_elses();
+        world.know(&wanted.spec());
+    });
+    let intent = Intent {
+        goal: Goal::Convert { pause_after: None },
+        ..wanted.intent()
+    };
+    (shared, intent)
+}
+
+#[tokio::test(start_paused = true)]
+async fn images_are_planned_as_containerd_stores_them() {
+    let (shared, intent) = existing(cluster(false)).await;
+    let seen = shared.change(|world| {
+        let kube = world.kube_mut(&node("cp-1")).expect("it serves");
+        kube.foreign.images.insert("calico/node:v3".into());
+        world.observe(&intent)
+    });
+    let mut images = BTreeSet::new();
+    for step in plan(&intent, &seen).plan.steps() {
+        if let Ensure::Host(HostState::Images(state)) = &step.ensure {
+            images.extend(state.images.clone());
+        }
+    }
+    assert!(images.contains("docker.io/calico/node:v3"), "{images:?}");
+    assert!(!images.contains("calico/node:v3"), "{images:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_in_use_is_not_pointed_to_a_load_balancer_without_backends() {
+    for (balancers, shares) in [(1, false), (0, true)] {
+        let wanted = Cluster {
+            balancers,
+            shared: shares,
+            ..cluster(false)
+        };
+        let (shared, mut intent) = existing(wanted).await;
+        let seen = shared.change(|world| {
+            let kube = world.kube_mut(&node("cp-1")).expect("it serves");
+            kube.kubeadm.as_mut().expect("it has one").endpoint = "API.demo.internal".into();
+            world.resolves = [address("10.0.0.11")].into();
+            world.observe(&intent)
+        });
+        intent.spec.hosts_file = true;
+        let refused = plan(&intent, &seen).refused;
+        let [refusal] = refused.as_slice() else {
+            panic!("{refused:?}");
+        };
+        let text = refusal.to_string();
+        assert!(text.contains("on cp-1, w-1"), "{text}");
+        assert!(text.contains("write `hostsFile: unmanaged`"), "{text}");
+        intent.spec.hosts_file = false;
+        assert_eq!(plan(&intent, &seen).refused, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_keeps_a_shared_address_that_the_original_name_resolves_to() {
+    let wanted = Cluster {
+        shared: true,
+        ..cluster(false)
+    };
+    let (shared, mut intent) = existing(wanted).await;
+    intent.goal = Goal::Convert {
+        pause_after: Some(Landmark::Certificate),
+    };
+    let run = apply(&shared, &intent, operator(2), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    intent.goal = Goal::Unconvert;
+    let releases = |seen: &Observation| {
+        let planning = plan(&intent, seen);
+        assert_eq!(planning.refused, []);
+        let stages = planning.plan.stages;
+        stages
+            .iter()
+            .any(|stage| stage.title == "Stop sharing the address")
+    };
+    let mut seen = shared.change(|world| world.observe(&intent));
+    assert!(releases(&seen));
+    let Seen::Known {
+        value: Some(backup),
+        ..
+    } = &mut told(&mut seen, "cp-1").backup
+    else {
+        panic!("cp-1 has no backup");
+    };
+    backup.objects.as_mut().expect("it has them").endpoint = "api.demo.internal:6443".into();
+    assert!(!releases(&seen));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_nodes_have_their_images_before_an_existing_node_is_changed() {
+    let (shared, intent) = existing(cluster(false)).await;
+    let seen = shared.change(|world| world.observe(&intent));
+    let stages = plan(&intent, &seen).plan.stages;
+    let old = [node("cp-1"), node("w-1")].map(Place::Host);
+    let changes = stages
+        .iter()
+        .position(|stage| stage.steps.iter().any(|step| old.contains(&step.on)));
+    let images = stages.iter().rposition(|stage| {
+        let mut steps = stage.steps.iter();
+        steps.any(|step| matches!(step.ensure, Ensure::Host(HostState::Images(_))))
+    });
+    assert!(
+        images.is_some() && images < changes,
+        "{images:?}, {changes:?}"
+    );
 }
