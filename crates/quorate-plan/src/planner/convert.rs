@@ -9,6 +9,7 @@ pub(super) mod census;
 mod endpoint;
 mod foreseen;
 mod inherited;
+mod note;
 pub(super) mod obstacles;
 
 use std::collections::{BTreeMap, BTreeSet};

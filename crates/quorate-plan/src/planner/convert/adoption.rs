@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::note::Note;
 use super::{Foreign, census, foreseen, inherited};
 use crate::{
     Goal, Intent, Missing, Observation, Refusal, Seen,
@@ -38,16 +39,6 @@ pub struct Adoption {
     pub notes: Vec<Note>,
     /// Objects in the cluster that contain an old address. No node joins until they are changed, or accepted.
     pub stored: Vec<Stored>,
-}
-
-/// Something to know about the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Note {
-    /// The subject.
-    pub about: String,
-    /// The fact, as a sentence.
-    pub what: String,
 }
 
 impl Adoption {

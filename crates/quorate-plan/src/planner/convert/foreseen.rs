@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Foreign, adoption::Note, endpoint, inherited, obstacles};
+use super::{Foreign, endpoint, inherited, note::Note, obstacles};
 use crate::{Refusal, seen::Missing};
 
 /// Certificates that are valid for fewer days than this are mentioned.

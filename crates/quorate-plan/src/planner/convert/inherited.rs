@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Foreign, adoption::Note};
+use super::{Foreign, note::Note};
 use crate::{
     NodeName, Refusal,
     adopted::COMPONENTS,
