@@ -1,22 +1,16 @@
 //! Converts the parsed keys to a [`Spec`]: adds defaults, and checks everything that concerns several keys. Each subject has its own file:
 //! [`hosts`](super::hosts), [`nets`](super::nets), [`endpoint`](super::endpoint).
 
-use std::collections::BTreeMap;
-
 use super::{
     BringUp, Cni, NetworkSpec, Provider, Spec,
     endpoint::{self, Balancers},
     findings::Findings,
-    hosts::{self, Found, Group},
+    hosts::{self, Found, Group, machines},
     inventory::{self, Groups, Inventory},
     nets, packages,
     raw::{At, CniKey, File, Host, Key, ProviderKind},
 };
-use crate::{
-    ClusterName,
-    diagnostic::Code,
-    spec::{Machine, raw},
-};
+use crate::{ClusterName, diagnostic::Code, spec::raw};
 
 /// The Kubernetes version, if the file has none.
 const KUBERNETES: &str = "1.35.4";
@@ -180,13 +174,6 @@ pub(super) fn check(
             .map(|path| path.value),
         packages: packages?,
     })
-}
-
-pub(super) fn machines(found: Vec<Found>) -> BTreeMap<crate::NodeName, Machine> {
-    found
-        .into_iter()
-        .map(|found| (found.name, found.machine))
-        .collect()
 }
 
 /// The number of hosts that a group names, including invalid ones.

@@ -7,9 +7,8 @@ use std::{
 
 use super::{
     BalancerSpec, TargetGroup,
-    check::machines,
     findings::Findings,
-    hosts::{self, Found, Group, Ways},
+    hosts::{self, Found, Group, Ways, machines},
     nets::Nets,
     raw::{self, At, BalancerKind, BalancerOn, HostsFile, ProviderKind},
 };

@@ -578,3 +578,11 @@ pub(super) fn zones(findings: &mut Findings<'_>, masters: &[Found]) {
             .label = "spread them over three zones".into();
     }
 }
+
+/// The machines of these hosts, by name.
+pub(super) fn machines(found: Vec<Found>) -> BTreeMap<NodeName, Machine> {
+    found
+        .into_iter()
+        .map(|found| (found.name, found.machine))
+        .collect()
+}
