@@ -6,6 +6,7 @@ mod check;
 mod device;
 mod elsewhere;
 mod endpoint;
+mod file;
 mod findings;
 mod hosts;
 mod inventory;

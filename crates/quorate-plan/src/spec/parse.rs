@@ -2,7 +2,7 @@
 //! typed keys (`raw`, filled by `read`), and these become a [`Spec`] (`check`). Each stage continues after a mistake, so that all mistakes are
 //! reported together.
 
-use super::{check, findings::Findings, inventory::Inventory, read, yaml};
+use super::{check, file, findings::Findings, inventory::Inventory, yaml};
 use crate::{Spec, diagnostic::Diagnostic};
 
 /// Reads a cluster file. `file` is its name in messages. The result includes warnings about things that work, but that its author should know.
@@ -27,7 +27,7 @@ pub fn parse_with(
 ) -> Result<(Spec, Vec<Diagnostic>), Vec<Diagnostic>> {
     let mut findings = Findings::new(text, file);
     let spec = yaml::tree(&mut findings).and_then(|root| {
-        let shape = read::file(&mut findings, &root)?;
+        let shape = file::read(&mut findings, &root)?;
         check::check(&mut findings, shape, inventory)
     });
     findings.outcome(spec)

@@ -7,6 +7,7 @@ use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
+pub(super) use super::read::At;
 use super::{
     BringUp,
     findings::Findings,
@@ -14,13 +15,6 @@ use super::{
     yaml::Node,
 };
 use crate::timers::EtcdTimersSpec;
-
-/// A value, with its position in the text in bytes.
-#[derive(Clone, Debug)]
-pub(super) struct At<T> {
-    pub(super) value: T,
-    pub(super) span: Range<usize>,
-}
 
 impl<T: JsonSchema> JsonSchema for At<T> {
     fn inline_schema() -> bool {
@@ -70,7 +64,7 @@ macro_rules! groups {
 
             impl Read for $Group {
                 fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-                    let mut group = Group::of(findings, node, $name)?;
+                    let mut group = Group::of(findings, node, $name, KEYS)?;
                     Some(Self {
                         $($field: group.$need($key),)*
                         $($($extra: Default::default(),)*)?

@@ -9,25 +9,21 @@ use std::{
 use quorate_base::escape;
 
 use super::{
-    BringUp,
     elsewhere::ELSEWHERE,
     findings::{Findings, nearest},
-    raw::{ApiVersion, At, CniKey, File, Host, KEYS},
     yaml::{Entry, Node, Value},
 };
 use crate::diagnostic::Code;
 
-/// Reads the keys of a file. `None`: the file is no cluster file, and only that is reported.
-pub(super) fn file(findings: &mut Findings<'_>, root: &Node) -> Option<File> {
-    if let Value::Map(entries) = &root.value
-        && let Some(version) = entries.iter().find(|entry| entry.key == "apiVersion")
-        && matches!(&version.node.value, Value::Scalar { text, .. } if !text.is_empty() && !text.starts_with("quorate"))
-    {
-        At::<ApiVersion>::read(findings, &version.node);
-        return None;
-    }
-    File::read(findings, root)
+/// A value, with its position in the text in bytes.
+#[derive(Clone, Debug)]
+pub(super) struct At<T> {
+    pub(super) value: T,
+    pub(super) span: Range<usize>,
 }
+
+/// The name of each group, with its keys.
+type Table = &'static [(&'static str, &'static [&'static str])];
 
 /// A type that can be read from a place in the tree. Mistakes are reported.
 pub(super) trait Read: Sized {
@@ -35,71 +31,12 @@ pub(super) trait Read: Sized {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self>;
 }
 
-impl Read for At<Vec<Host>> {
-    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let Value::List(items) = &node.value else {
-            findings
-                .wrong_type(node.span.clone(), "a list of hosts", node.kind())
-                .help
-                .push("write each host as `- { name: cp-1, address: 10.0.1.11 }`".into());
-            return None;
-        };
-        Some(At {
-            value: (items.iter())
-                .filter_map(|item| Host::read(findings, item))
-                .collect(),
-            span: node.span.clone(),
-        })
-    }
-}
-
-impl Read for At<CniKey> {
-    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        match &node.value {
-            Value::Map(entries) => {
-                if let Some(unknown) = entries.iter().find(|entry| entry.key != "manifest") {
-                    unknown_key(findings, unknown, "network.cni", &["manifest"]);
-                }
-                let Some(entry) = entries.iter().find(|entry| entry.key == "manifest") else {
-                    if entries.is_empty() {
-                        missing_key(findings, &node.span, "manifest", "network.cni");
-                    }
-                    return None;
-                };
-                let file = present(findings, entry)
-                    .then(|| At::<String>::read(findings, &entry.node))??;
-                Some(At {
-                    value: CniKey::Manifest(file.value),
-                    span: file.span,
-                })
-            }
-            _ => {
-                let words = [("flannel", CniKey::Flannel), ("none", CniKey::None)];
-                let read = word(findings, node, &words);
-                if read.is_none() {
-                    findings.help("set a custom manifest with `cni: { manifest: FILE }`");
-                }
-                read
-            }
-        }
-    }
-}
-
-impl Read for At<BringUp> {
-    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let words = [
-            ("together", BringUp::Together),
-            ("oneByOne", BringUp::OneByOne),
-        ];
-        word(findings, node, &words)
-    }
-}
-
 /// A group of keys that is being read.
 pub(super) struct Group<'f, 'a, 'n> {
     findings: &'f mut Findings<'a>,
     entries: &'n [Entry],
     name: &'static str,
+    table: Table,
     span: Range<usize>,
 }
 
@@ -109,8 +46,9 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
         findings: &'f mut Findings<'a>,
         node: &'n Node,
         name: &'static str,
+        table: Table,
     ) -> Option<Self> {
-        let keys = known(name);
+        let keys = known(table, name);
         let Value::Map(entries) = &node.value else {
             findings
                 .wrong_type(node.span.clone(), "a group of keys", node.kind())
@@ -129,13 +67,14 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
                 let what = format!("`{}` is written twice in {name}", shown(&entry.key));
                 findings.twice(what, first.span.clone(), entry.span.clone());
             } else if !keys.contains(&entry.key.as_str()) {
-                unknown_key(findings, entry, name, keys);
+                unknown_key(findings, entry, name, keys, table);
             }
         }
         Some(Self {
             findings,
             entries,
             name,
+            table,
             span: node.span.clone(),
         })
     }
@@ -156,7 +95,7 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
 
     /// Reads a required key.
     pub(super) fn required<T: Read>(&mut self, key: &str) -> Option<T> {
-        let keys = known(self.name);
+        let keys = known(self.table, self.name);
         // A misspelt key is only reported as misspelt, and not as missing too.
         let meant = |entry: &Entry| {
             entry.key == key
@@ -200,20 +139,21 @@ fn entry<'n>(entries: &'n [Entry], key: &str) -> Option<&'n Entry> {
     entries.iter().find(|entry| entry.key == key)
 }
 
-fn known(group: &str) -> &'static [&'static str] {
-    KEYS.iter()
+fn known(table: Table, group: &str) -> &'static [&'static str] {
+    table
+        .iter()
         .find(|(name, _)| *name == group)
         .map(|(_, keys)| *keys)
         .expect("every group that is read has its keys in the table")
 }
 
 /// Shortens a key or word of the input for a message.
-fn shown(raw: &str) -> String {
+pub(super) fn shown(raw: &str) -> String {
     escape::value(raw, 60)
 }
 
 /// Whether the key has a value. A missing value is reported.
-fn present(findings: &mut Findings<'_>, entry: &Entry) -> bool {
+pub(super) fn present(findings: &mut Findings<'_>, entry: &Entry) -> bool {
     if entry.node.is_null() {
         let found = findings.report(
             Code::Empty,
@@ -228,7 +168,12 @@ fn present(findings: &mut Findings<'_>, entry: &Entry) -> bool {
     !entry.node.is_null()
 }
 
-fn missing_key(findings: &mut Findings<'_>, span: &Range<usize>, key: &str, group: &str) {
+pub(super) fn missing_key(
+    findings: &mut Findings<'_>,
+    span: &Range<usize>,
+    key: &str,
+    group: &str,
+) {
     findings
         .report(
             Code::MissingKey,
@@ -238,7 +183,13 @@ fn missing_key(findings: &mut Findings<'_>, span: &Range<usize>, key: &str, grou
         .label = format!("`{key}` belongs here");
 }
 
-fn unknown_key(findings: &mut Findings<'_>, entry: &Entry, group: &str, keys: &[&str]) {
+pub(super) fn unknown_key(
+    findings: &mut Findings<'_>,
+    entry: &Entry,
+    group: &str,
+    keys: &[&str],
+    table: Table,
+) {
     let found = findings.report(
         Code::UnknownKey,
         entry.span.clone(),
@@ -252,7 +203,8 @@ fn unknown_key(findings: &mut Findings<'_>, entry: &Entry, group: &str, keys: &[
             .filter(|key| keys.contains(key) || key.contains('.'))
     };
     let other_group = || {
-        KEYS.iter()
+        table
+            .iter()
             .find(|(name, keys)| *name != group && keys.contains(&entry.key.as_str()))
             .map(|(name, _)| *name)
     };
@@ -397,60 +349,4 @@ pub(super) fn word<T: Clone>(
         None => format!("expected {list}"),
     };
     None
-}
-
-impl Read for At<ApiVersion> {
-    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let given = At::<String>::read(findings, node)?;
-        if given.value == "quorate/v1" {
-            return Some(At {
-                value: ApiVersion::V1,
-                span: given.span,
-            });
-        }
-        findings
-            .report(
-                Code::WrongApiVersion,
-                given.span,
-                format!(
-                    "this version of quorate reads `quorate/v1`, but the file has `{}`",
-                    shown(&given.value)
-                ),
-            )
-            .label = "expected `quorate/v1`".into();
-        None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The parser reads exactly the keys that the schema has, for every group.
-    #[test]
-    fn the_schema_has_these_keys() {
-        let schema = super::super::schema();
-        for (group, keys) in KEYS {
-            let object = match *group {
-                "the cluster file" => &schema,
-                "a host" => &schema["$defs"]["Host"],
-                "endpoint.balancer" => &schema["$defs"]["Balancer"],
-                "etcd.timers" => &schema["$defs"]["EtcdTimers"]["oneOf"][2],
-                // The schema generator writes required groups inline.
-                name @ "provider" => &schema["properties"][name],
-                name => {
-                    let mut name = name.to_owned();
-                    name[..1].make_ascii_uppercase();
-                    &schema["$defs"][name]
-                }
-            };
-            let properties: Vec<&String> = object["properties"]
-                .as_object()
-                .unwrap_or_else(|| panic!("{group} is in the schema"))
-                .keys()
-                .collect();
-            assert_eq!(&properties, keys, "{group}");
-            assert_eq!(object["additionalProperties"], false, "{group}");
-        }
-    }
 }
