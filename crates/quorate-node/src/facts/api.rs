@@ -21,7 +21,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::{LISTS_WITHIN, PATIENCE, cluster_dns, conversion_api, no_answer, node_images};
+use super::{
+    LISTS_WITHIN, PATIENCE, cluster_dns, conversion_api, no_answer, node_images,
+    objects::{NodesError, config_map, list},
+    seen,
+};
 use crate::{
     clients, clients::present, error::ActionError, facts::server_of, paths::Paths, shown, utc,
 };
@@ -191,13 +195,13 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
         })
     });
     Ok(ApiView {
-        nodes: super::seen("nodes", nodes),
+        nodes: seen("nodes", nodes),
         endpoints: seen("the API's endpoints", endpoints),
         kubeadm: seen("kubeadm-config", kubeadm),
         cluster_info: seen("cluster-info", cluster_info),
         workloads: seen("workloads", workloads),
         node_images: seen("images of the cluster's nodes", node_images),
-        cluster_dns: super::seen("where cluster DNS runs", dns),
+        cluster_dns: seen("where cluster DNS runs", dns),
         notes: seen("Quorate's notes", notes),
         tokens: seen("bootstrap tokens", tokens),
         uploaded_certs: seen("uploaded certificates", certs),
@@ -239,13 +243,6 @@ fn waits<T>(readyz: &Readyz) -> Seen<T> {
     ))
 }
 
-pub(super) fn seen<T>(what: &str, result: Result<T, KubeError>) -> Seen<T> {
-    match result {
-        Ok(value) => Seen::now(value),
-        Err(err) => Seen::Unknown(no_answer(what, &err)),
-    }
-}
-
 /// Parses a response to `/readyz?verbose`.
 pub(super) fn readyz_of(answer: quorate_kube::Readyz) -> Readyz {
     Readyz {
@@ -260,18 +257,6 @@ pub(super) fn readyz_of(answer: quorate_kube::Readyz) -> Readyz {
             .map(shown::line)
             .collect(),
     }
-}
-
-/// Why a cluster's nodes are unknown.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NodesError {
-    /// A request to the API failed.
-    #[error(transparent)]
-    Api(#[from] KubeError),
-    /// The name of a node is not valid in a cluster file. If Quorate ignored this node, it would lose its connection when all others are switched to
-    /// another address.
-    #[error("a node of the cluster has a name that no host can have")]
-    Name(#[from] NameError),
 }
 
 /// All Node objects.
@@ -351,10 +336,6 @@ fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
     Ok((name, node))
 }
 
-pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 /// Addresses of the endpoints of the `kubernetes` Service.
 pub(crate) async fn endpoints(client: &Client) -> Result<BTreeSet<std::net::IpAddr>, KubeError> {
     let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
@@ -363,15 +344,6 @@ pub(crate) async fn endpoints(client: &Client) -> Result<BTreeSet<std::net::IpAd
         .flat_map(|endpoint| list(&endpoint["addresses"]))
         .filter_map(|address| address.as_str()?.parse().ok())
         .collect())
-}
-
-pub(super) async fn config_map(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-) -> Result<Option<Value>, KubeError> {
-    let path = format!("/api/v1/namespaces/{namespace}/configmaps/{name}");
-    present(client.get(&path, PATIENCE).await)
 }
 
 async fn kubeadm_config(client: &Client) -> Result<Option<KubeadmConfig>, KubeError> {
@@ -559,7 +531,7 @@ mod tests {
         assert_eq!(called(full).unwrap().0.as_str(), full);
         // Kubernetes allows longer labels in a name than DNS does.
         let long = "a".repeat(64);
-        let missing = crate::facts::seen("nodes", called(&long).map_err(NodesError::from));
+        let missing = seen("nodes", called(&long).map_err(NodesError::from));
         let missing = missing.get().unwrap_err().to_string();
         assert!(
             missing.contains("a name that no host can have"),

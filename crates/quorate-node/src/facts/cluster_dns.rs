@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{
     LISTS_WITHIN, PATIENCE,
-    api::{NodesError, list},
+    objects::{NodesError, list},
 };
 
 use crate::clients::present;

@@ -15,8 +15,8 @@ use zeroize::Zeroizing;
 
 use super::{
     LISTS_WITHIN, PATIENCE,
-    api::{config_map, list, seen},
-    server_of, stored,
+    objects::{config_map, list},
+    seen, server_of, stored,
 };
 use crate::{paths::Paths, shown, utc};
 
@@ -83,7 +83,7 @@ pub(super) async fn census(
     let before = super::backup(paths).ok().flatten();
     let before = before.and_then(|backup| Some(backup.objects?.endpoint));
     let stored = stored::take(client, &look.watched, before.as_deref()).await;
-    super::seen(STORED, stored)
+    seen(STORED, stored)
 }
 
 /// IDs of tokens for which `cluster-info` has no valid signature. Empty if `cluster-info` does not exist.

@@ -25,6 +25,7 @@ pub(crate) mod maintenance;
 mod manifests;
 mod metrics;
 mod node_images;
+mod objects;
 mod outdated;
 mod pki;
 mod ports;
@@ -53,7 +54,7 @@ use crate::{
     shared_address, shown,
 };
 
-pub(crate) use api::{UPLOADED_CERTS, endpoints, list, nodes, own_tokens};
+pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};
 pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, dns_pods};
@@ -70,6 +71,7 @@ pub(crate) use manifests::{copies_of, manifests, parse as parse_manifest};
 #[cfg(test)]
 pub(crate) use metrics::tests::etcd as etcd_with_metrics;
 pub(crate) use metrics::{address as metrics_address, applied as etcd_applied};
+pub(crate) use objects::list;
 pub(crate) use outdated::look as components;
 pub(crate) use pki::{
     KUBECONFIGS, LEAVES, authority_digest, certificate_digest, hex, issued_by,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_kube::{Client, KubeError};
 use serde_json::Value;
 
-use super::{LISTS_WITHIN, PATIENCE, api::list, cluster_dns::DNS};
+use super::{LISTS_WITHIN, PATIENCE, cluster_dns::DNS, objects::list};
 use crate::shown;
 
 /// All DaemonSets.

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use super::{
     LISTS_WITHIN,
-    api::{config_map, list},
+    objects::{config_map, list},
 };
 use crate::shown;
 
