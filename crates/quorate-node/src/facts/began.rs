@@ -6,18 +6,15 @@ use std::{
     io::Read as _,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
-use super::{connections::processes, pki};
+use super::{connections::processes, pki, start_time::started};
 use crate::{
     beneath,
     durable::{self, FileError},
     paths::Paths,
 };
-
-/// Clock ticks per second in a process's start time. On this architecture the kernel always reports this number to user space.
-const TICKS: f64 = 100.0;
 
 /// Where kubeadm's DaemonSet mounts its ConfigMap. The kubelet re-creates this folder whenever the text changes.
 const PROXY_CONF: &str = "/var/lib/kube-proxy/kubeconfig.conf";
@@ -93,39 +90,12 @@ fn read(file: File) -> Option<(Duration, BTreeSet<String>)> {
     Some((changed, pki::servers_of(&text)?))
 }
 
-/// When a process started, since 1970, to a few hundredths of a second. `None`: it has ended in the meantime.
-pub(super) fn started(paths: &Paths, process: &Path) -> Result<Option<Duration>, FileError> {
-    let up = durable::read_text(&paths.at("/proc/uptime"))?.unwrap_or_default();
-    let up: Option<f64> = up.split(' ').next().and_then(|word| word.parse().ok());
-    let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
-    // The process name is in parentheses and may contain any character.
-    let start = stat.rsplit_once(')').and_then(|(_, rest)| {
-        let word = rest.split_whitespace().nth(19)?;
-        word.parse::<f64>().ok()
-    });
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let (Some(up), Some(start), Ok(now)) = (up, start, now) else {
-        return Ok(None);
-    };
-    let age = Duration::try_from_secs_f64((up - start / TICKS).max(0.0));
-    Ok(age.ok().and_then(|age| now.checked_sub(age)))
-}
-
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::testing;
+    use crate::{facts::start_time::tests::process, testing};
 
     const CONF: &str = "clusters:\n- name: a\n  cluster:\n    server: https://api.demo.internal:6443\nusers: null\n";
-
-    /// Creates a process that started this many seconds ago.
-    pub(crate) fn process(machine: &testing::Machine, pid: u32, name: &str, ago: f64) {
-        machine.write(&format!("/proc/{pid}/comm"), format!("{name}\n"));
-        let before: String = (3..22).map(|_| " 0").collect();
-        let start = ((10_000.0 - ago) * TICKS) as u64;
-        let stat = format!("{pid} (a) b) S{} {start} 0 0\n", &before[2..]);
-        machine.write(&format!("/proc/{pid}/stat"), stat);
-    }
 
     #[test]
     fn whoever_began_before_the_change_has_not_read_it() {

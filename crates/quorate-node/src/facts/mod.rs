@@ -30,6 +30,7 @@ mod outdated;
 mod pki;
 mod ports;
 mod runtime;
+mod start_time;
 mod static_pods;
 mod stored;
 

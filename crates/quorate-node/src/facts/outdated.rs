@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
-use super::{began::started, connections::processes};
+use super::{connections::processes, start_time::started};
 use crate::{beneath, durable::FileError, paths::Paths};
 
 /// The components, their process names, which the kernel cuts off after 15 characters, and their kubeconfigs.
@@ -64,7 +64,7 @@ fn written(path: &Path) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{facts::began::tests::process, testing};
+    use crate::{facts::start_time::tests::process, testing};
 
     #[test]
     fn who_started_before_the_certificate_was_written() {
