@@ -12,15 +12,11 @@ use quorate_plan::{
     observation::{Backup, EndpointName, HostConversion, Look, Manifest, Readyz, Receipt},
 };
 use sha2::{Digest as _, Sha256};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::time::timeout;
 
 use super::{
     ETCD_DATA, PATIENCE, api::readyz_of, began, blocked, blocking, connections, endpoint, homes,
-    in_time, no_answer, pki, seen,
+    in_time, no_answer, pki, plain_http, seen,
 };
 use crate::{
     clients,
@@ -240,41 +236,14 @@ async fn kubeadm(paths: &Paths, tools: &Tools) -> Seen<Option<String>> {
 }
 
 async fn proxy_is_well() -> bool {
-    let asked = timeout(PATIENCE, async {
-        let mut stream = TcpStream::connect(PROXY_HEALTH).await?;
-        let request = "GET /healthz HTTP/1.0\r\nHost: localhost\r\n\r\n";
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream
-            .take(PROXY_ANSWER_BYTES_MAX)
-            .read_to_end(&mut answer)
-            .await?;
-        std::io::Result::Ok(answer)
-    })
-    .await;
-    matches!(asked, Ok(Ok(answer)) if says_ok(&answer))
-}
-
-fn says_ok(answer: &[u8]) -> bool {
-    let mut words = answer.split(|byte| *byte == b' ');
-    words
-        .next()
-        .is_some_and(|http| http.starts_with(b"HTTP/1."))
-        && words.next() == Some(b"200")
+    let asked = plain_http::get(PROXY_HEALTH, "/healthz", PROXY_ANSWER_BYTES_MAX);
+    matches!(timeout(PATIENCE, asked).await, Ok(Ok(_)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing;
-
-    #[test]
-    fn an_answer_is_its_status() {
-        assert!(says_ok(b"HTTP/1.0 200 OK\r\n\r\n{}"));
-        for no in [&b"HTTP/1.0 503 x"[..], b"", b"200", b"SSH-2.0 200 "] {
-            assert!(!says_ok(no));
-        }
-    }
 
     #[test]
     fn every_server_of_every_kubeconfig() {

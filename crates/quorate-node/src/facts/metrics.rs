@@ -5,13 +5,9 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use quorate_plan::{MemberId, Missing, Seen, guard::FSYNCS_MIN, observation::Manifest};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::time::timeout;
 
-use super::{PATIENCE, heard::Counted};
+use super::{PATIENCE, heard::Counted, plain_http};
 use crate::shown;
 
 /// Maximum size of a response that is read, in bytes. etcd's responses have less than 300 KiB.
@@ -104,27 +100,8 @@ pub(crate) fn address(etcd: &Manifest) -> Option<SocketAddr> {
         .find_map(|url| url.strip_prefix("http://")?.parse().ok())
 }
 
-/// Uses HTTP/1.0, so that the response is not chunked and ends with the connection.
 async fn get(address: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream
-        .write_all(b"GET /metrics HTTP/1.0\r\nAccept: text/plain\r\n\r\n")
-        .await?;
-    let mut bytes = Vec::new();
-    stream
-        .take(ANSWER_BYTES_MAX)
-        .read_to_end(&mut bytes)
-        .await?;
-    let text = String::from_utf8_lossy(&bytes);
-    let odd = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
-    let (head, body) = text
-        .split_once("\r\n\r\n")
-        .ok_or_else(|| odd("the response is not HTTP"))?;
-    let status = head.lines().next().unwrap_or_default();
-    if status.split_whitespace().nth(1) != Some("200") {
-        return Err(odd(status));
-    }
-    Ok(body.to_owned())
+    plain_http::get(address, "/metrics", ANSWER_BYTES_MAX).await
 }
 
 /// The samples of a metric: the unparsed labels, and the value.
@@ -236,6 +213,7 @@ fn round_trip_ms(text: &str) -> Option<u64> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     const TEXT: &str =
         "# HELP etcd_network_active_peers The current number of active peer connections.

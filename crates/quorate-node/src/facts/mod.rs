@@ -28,6 +28,7 @@ mod node_images;
 mod objects;
 mod outdated;
 mod pki;
+mod plain_http;
 mod ports;
 mod runtime;
 mod start_time;
