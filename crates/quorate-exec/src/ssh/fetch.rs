@@ -13,7 +13,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
 use sha2::{Digest as _, Sha256};
 use tokio::{
-    fs::{self, File},
+    fs::File,
     io::{AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _},
     time::{Instant, timeout},
 };
@@ -78,11 +78,11 @@ impl Backups {
         let (bytes, sha256) = download(&mut process, &partial, progress).await?;
         let name = format!("{}-{}.age", stem(node), &sha256[..12]);
         let path = self.folder.join(name);
-        fs::rename(&partial.path, &path)
+        let (from, to) = (partial.path.clone(), path.clone());
+        tokio::task::spawn_blocking(move || quorate_base::file::rename(&from, &to))
             .await
+            .unwrap_or_else(|error| Err(io::Error::other(error)))
             .map_err(here(&path))?;
-        let folder = File::open(&self.folder).await.map_err(here(&self.folder))?;
-        folder.sync_all().await.map_err(here(&self.folder))?;
         progress(format!("the backup is in {}", path.display()));
         Ok(Receipt {
             bytes,
