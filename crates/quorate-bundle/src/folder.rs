@@ -159,11 +159,7 @@ impl Folder {
             let mut out = BufWriter::with_capacity(1 << 20, File::create(&fresh)?);
             let content = fill(&mut out)?;
             out.flush()?;
-            fs::set_permissions(
-                &fresh,
-                fs::Permissions::from_mode(if runs { 0o755 } else { 0o644 }),
-            )?;
-            fs::rename(&fresh, &target)?;
+            place(&fresh, &target, runs)?;
             Ok(content)
         };
         write().map_err(at("write", &target))
@@ -191,12 +187,7 @@ impl Folder {
             .parent()
             .expect("a bundle path has a folder above it");
         fs::create_dir_all(parent).map_err(at("create", parent))?;
-        fs::set_permissions(
-            from,
-            fs::Permissions::from_mode(if runs { 0o755 } else { 0o644 }),
-        )
-        .and_then(|()| fs::rename(from, &target))
-        .map_err(at("write", &target))
+        place(from, &target, runs).map_err(at("write", &target))
     }
 
     /// Records the finished files. From now on until [`Folder::finish`] the directory cannot be opened as a bundle.
@@ -230,6 +221,14 @@ impl Folder {
         }
         remove(&self.dir.join(UNFINISHED))
     }
+}
+
+/// Gives a finished file its mode and its name. It is on disk before the manifest lists it.
+fn place(from: &Path, to: &Path, runs: bool) -> io::Result<()> {
+    let mode = if runs { 0o755 } else { 0o644 };
+    fs::set_permissions(from, fs::Permissions::from_mode(mode))?;
+    File::open(from)?.sync_all()?;
+    file::rename(from, to)
 }
 
 /// Whether a path relative to the bundle is a temporary file of this program and not part of the bundle.
