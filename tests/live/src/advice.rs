@@ -62,7 +62,7 @@ struct Part {
 const PARTS: &[Part] = &[
     Part {
         about: "a node that the cluster file leaves out",
-        finding: "in the cluster and not in the cluster file",
+        finding: "it is in the cluster, but not in the cluster file",
         follow: missing_node,
     },
     Part {

@@ -227,7 +227,7 @@ impl Convergence<'_> {
                 let refusal = if matches!(self.intent.goal, Goal::Convert { .. }) {
                     Refusal::NotConvertible {
                         what: format!("swap on {node}"),
-                        seen: "in use".into(),
+                        seen: "it is in use".into(),
                         way: format!("the cluster's kubelets refuse to start with it: {WAY}"),
                         mendable: true,
                     }

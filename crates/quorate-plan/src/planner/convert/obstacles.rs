@@ -127,8 +127,8 @@ pub(super) fn all(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
         Cni::None => {}
         Cni::Flannel | Cni::Manifest { .. } => found.push(obstacle(
             "network.cni of the cluster file",
-            "a pod network to install",
-            "the cluster has its own: write `cni: none`",
+            "it names a pod network to install",
+            "the cluster already has one: write `cni: none`",
         )),
     }
     Ok(found)
@@ -140,10 +140,10 @@ fn begun_by_us(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Mi
         found.push(obstacle(
             "etcd",
             format!(
-                "{} voters, and no conversion was started",
+                "it has {} voters, and no conversion was started",
                 foreign.voters.len()
             ),
-            "it already has several control-plane nodes: use `quorate apply`",
+            "the cluster already has several control-plane nodes: use `quorate apply`",
         ));
     }
     Ok(())
@@ -162,7 +162,7 @@ fn versions(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missi
     match foreign.facts.conversion()?.kubeadm.get()? {
         None => found.push(obstacle(
             format!("kubeadm on {}", foreign.original.name),
-            "not installed",
+            "it is not installed",
             format!("install kubeadm {wanted}: it issues the certificate"),
         )),
         Some(version) if minor(version) != minor(wanted) => found.push(obstacle(
@@ -186,7 +186,7 @@ fn certificates(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), M
         let missing: Vec<&str> = pki.missing.iter().map(String::as_str).collect();
         found.push(never(
             format!("certificate authorities on {}", foreign.original.name),
-            format!("incomplete: {} missing", missing.join(", ")),
+            format!("they lack {}", missing.join(", ")),
             "an external authority is not supported: new control-plane nodes could not be issued certificates",
         ));
     }
@@ -238,8 +238,8 @@ fn nodes(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing>
         match known {
             None => found.push(obstacle(
                 format!("node {name}"),
-                "in the cluster and not in the cluster file",
-                "name it there, or delete the node when it is gone for good",
+                "it is in the cluster, but not in the cluster file",
+                "add it to the file, or delete the node if it is gone for good",
             )),
             Some(machine) if !node.addresses.contains(&machine.address) => {
                 let address = machine.address;
@@ -316,7 +316,7 @@ fn room_for_backup(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<()
         found.push(obstacle(
             format!("free space of /var/lib on {node}"),
             format!(
-                "{} MiB, and {} MiB are needed to keep a snapshot of etcd, which has {} MiB",
+                "{} MiB are free, but {} MiB are needed to keep a snapshot of etcd, which has {} MiB",
                 free >> 20,
                 needed >> 20,
                 etcd.db_bytes >> 20
