@@ -11,7 +11,8 @@ use std::{
 
 use quorate_base::escape;
 use quorate_plan::{
-    Event, Goal, Intent, Observation, Operator, Plan, Planning, Quorum, Refusal, Stage, Step,
+    Event, Goal, Intent, Observation, Operator, Place, Plan, Planning, Quorum, Refusal, Stage,
+    Step,
     event::Verdict,
     guard::passed_over,
     next::{Decision, Hold, Next, next},
@@ -399,9 +400,19 @@ fn patience(hold: &Hold, acted: bool, arriving: Duration) -> Duration {
 fn first(hold: &Hold) -> String {
     let first = match hold {
         Hold::Refused(refusals) => refusals.first().map(Refusal::to_string),
-        Hold::Departed(departure) => Some(format!("another step is needed: {departure}")),
-        Hold::More(plan) => (plan.steps().next())
-            .map(|step| format!("another step is needed: {}: {}", step.on, step.ensure)),
+        Hold::Departed(departure) => Some(format!(
+            "checking whether a step outside the approved plan is needed: {departure}"
+        )),
+        Hold::More(plan) => plan.steps().next().map(|step| {
+            let on = match &step.on {
+                Place::Host(node) => format!(" on {node}"),
+                Place::Operator => String::new(),
+            };
+            format!(
+                "checking whether one more step is needed{on}: `{}`",
+                step.ensure
+            )
+        }),
         Hold::Waiting(waiting) => waiting.first().map(|waiting| waiting.what.clone()),
     };
     first.unwrap_or_default()

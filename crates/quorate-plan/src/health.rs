@@ -334,20 +334,22 @@ pub(crate) fn host_account(seen: &Observation, node: &NodeName) -> Account {
         Some(Power::Frozen | Power::Running) | None => {}
     }
     let Sightings {
-        looks,
         silent_looks,
         silent,
         ..
     } = seen.sightings.get(node).copied().unwrap_or_default();
-    let told = format!(
-        "{node} did not respond to the last {silent_looks} of {looks} checks, over {} s",
-        silent.as_secs()
-    );
+    let told = match silent_looks {
+        1 => format!("{node} did not respond to the last check"),
+        _ => format!(
+            "{node} did not respond to the last {silent_looks} checks in {} s",
+            silent.as_secs()
+        ),
+    };
     if silent_looks >= SILENT_LOOKS_MIN && silent >= SILENT_MIN {
         Account::Gone(told)
     } else {
         Account::Unknown(format!(
-            "{told} ({SILENT_LOOKS_MIN} checks over {} s are needed)",
+            "{told} (a host counts as down after {SILENT_LOOKS_MIN} checks and {} s)",
             SILENT_MIN.as_secs()
         ))
     }

@@ -168,7 +168,7 @@ fn one_look_is_not_a_death() {
     let there = seen("a+ b+ c+ d+ e,");
     let said = says(&there, &remove("e", None), &[]);
     assert!(
-        said.starts_with("not-proven-dead: it is not certain that e (member e1) is dead: e did not respond to the last 1 of 1 checks, over 0 s (3 checks over 10 s are needed)"),
+        said.starts_with("not-proven-dead: it is not certain that e (member e1) is dead: e did not respond to the last check (a host counts as down after 3 checks and 10 s)"),
         "{said}"
     );
     assert_eq!(

@@ -151,10 +151,7 @@ impl Leaver {
                 } else {
                     draft.unsettled = true;
                     if may_become_a_verdict {
-                        draft.wait(
-                            &node,
-                            format!("{node} to answer, or to be confirmed dead: {told}"),
-                        );
+                        draft.wait(&node, format!("{node} is not confirmed dead yet: {told}"));
                     } else {
                         draft.refuse(doubt);
                     }
@@ -543,7 +540,7 @@ impl Convergence<'_> {
                         Account::Alive(told) | Account::Unknown(told) => {
                             draft.wait(
                                 node,
-                                format!("{node} to answer, so that it can be reset: {told}"),
+                                format!("{node} has to respond before it can be reset: {told}"),
                             );
                         }
                     }
