@@ -21,7 +21,7 @@ macro_rules! refusal_table {
         healthy: usize,
         /// Number of votes needed for a quorum.
         needed: usize,
-    } => "{change} leaves {healthy} healthy of {voters} voters, {needed} needed";
+    } => "`{change}` would leave {healthy} of {voters} voters healthy, but a quorum needs {needed}";
 
     /// etcd has a learner, which must be promoted or removed first.
     LearnerPresent = "learner-present" {
@@ -278,7 +278,7 @@ macro_rules! refusal_table {
     Unpermitted = "unpermitted" {
         /// The action.
         action: String,
-    } => "`{action}` needs a permitted change";
+    } => "`{action}` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it";
 
     /// It is not certain that the member is dead: the observations contradict each other, or have not lasted long enough.
     NotProvenDead = "not-proven-dead", accepted {

@@ -56,19 +56,19 @@ fn adding_a_voter() {
     check(
         "a+ b+ c- d.",
         "add d",
-        "would-lose-quorum: add voter d leaves 2 healthy of 4 voters, 3 needed",
+        "would-lose-quorum: `add voter d` would leave 2 of 4 voters healthy, but a quorum needs 3",
     );
     check(
         "a+ b+ c? d.",
         "add d",
-        "would-lose-quorum: add voter d leaves 2 healthy of 4 voters, 3 needed",
+        "would-lose-quorum: `add voter d` would leave 2 of 4 voters healthy, but a quorum needs 3",
     );
     check("a+ b+ c+ d- e.", "add e", "allowed");
     check("a+ b+ c+ d+ e- f.", "add f", "allowed");
     check(
         "a+ b+ c+ d- e- f.",
         "add f",
-        "would-lose-quorum: add voter f leaves 3 healthy of 6 voters, 4 needed",
+        "would-lose-quorum: `add voter f` would leave 3 of 6 voters healthy, but a quorum needs 4",
     );
 }
 
@@ -134,7 +134,7 @@ fn adding_without_being_able_to_see() {
     check(
         "a+ b+ c~ d.",
         "add d",
-        "would-lose-quorum: add voter d leaves 2 healthy of 4 voters, 3 needed",
+        "would-lose-quorum: `add voter d` would leave 2 of 4 voters healthy, but a quorum needs 3",
     );
 }
 
@@ -172,18 +172,18 @@ fn removing_a_member() {
     check(
         "a+ b+ c-",
         "remove b",
-        "would-lose-quorum: remove member b1 leaves 1 healthy of 2 voters, 2 needed",
+        "would-lose-quorum: `remove member b1` would leave 1 of 2 voters healthy, but a quorum needs 2",
     );
     check("a+ b+", "remove b", "allowed");
     check(
         "a+",
         "remove a",
-        "would-lose-quorum: remove member a1 leaves 0 healthy of 0 voters, 1 needed",
+        "would-lose-quorum: `remove member a1` would leave 0 of 0 voters healthy, but a quorum needs 1",
     );
     check(
         "a+ b+ c+ d- e-",
         "remove c",
-        "would-lose-quorum: remove member c1 leaves 2 healthy of 4 voters, 3 needed",
+        "would-lose-quorum: `remove member c1` would leave 2 of 4 voters healthy, but a quorum needs 3",
     );
     check("a+ b+ c+ d- e-", "remove d", "allowed");
     check("a+ b-learner", "remove b", "allowed");
@@ -206,17 +206,17 @@ fn interrupting_a_voter() {
     check(
         "a+ b+ c-",
         "interrupt b",
-        "would-lose-quorum: interrupt b leaves 1 healthy of 3 voters, 2 needed",
+        "would-lose-quorum: `interrupt b` would leave 1 of 3 voters healthy, but a quorum needs 2",
     );
     check(
         "a+",
         "interrupt a",
-        "would-lose-quorum: interrupt a leaves 0 healthy of 1 voters, 1 needed",
+        "would-lose-quorum: `interrupt a` would leave 0 of 1 voters healthy, but a quorum needs 1",
     );
     check(
         "a+ b+",
         "interrupt b",
-        "would-lose-quorum: interrupt b leaves 1 healthy of 2 voters, 2 needed",
+        "would-lose-quorum: `interrupt b` would leave 1 of 2 voters healthy, but a quorum needs 2",
     );
     check("a+ b+ c+ d+ e-", "interrupt b", "allowed");
     check(
@@ -287,7 +287,7 @@ fn a_host_admits_by_fence_and_guard() {
         request(learner(), None, 5),
         5,
         "a+ b.",
-        "unpermitted: `etcd has a learner for b` needs a permitted change",
+        "unpermitted: `etcd has a learner for b` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it",
     );
     admits(
         request(learner(), add("b"), 5),
@@ -306,7 +306,7 @@ fn a_host_admits_by_fence_and_guard() {
         request(guarded(), add("d"), 5),
         5,
         "a+ b+ c- d.",
-        "would-lose-quorum: add voter d leaves 2 healthy of 4 voters, 3 needed",
+        "would-lose-quorum: `add voter d` would leave 2 of 4 voters healthy, but a quorum needs 3",
     );
 }
 
@@ -382,7 +382,9 @@ fn a_change_is_for_the_host_it_names() {
             request(ensure, wrong, 5),
             5,
             "a+ b. c.",
-            &format!("unpermitted: `{said}` needs a permitted change"),
+            &format!(
+                "unpermitted: `{said}` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it"
+            ),
         );
     }
     admits(
@@ -501,7 +503,7 @@ fn a_founding_is_begun_again_once() {
             ("b", true, Some(0)),
             ("c", false, None)
         ]),
-        "would-lose-quorum: archiving data of the initial control-plane nodes leaves 1 healthy of 3 voters, 2 needed"
+        "would-lose-quorum: `archiving data of the initial control-plane nodes` would leave 1 of 3 voters healthy, but a quorum needs 2"
     );
     assert_eq!(
         judged(&[
@@ -513,7 +515,7 @@ fn a_founding_is_begun_again_once() {
     );
     assert_eq!(
         asked(aside("a b"), 5, &begun(&one)),
-        "unpermitted: `data of the failed bootstrap is archived` needs a permitted change"
+        "unpermitted: `data of the failed bootstrap is archived` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it"
     );
     let mut served = begun(&one);
     if let Some(Seen::Known { value, .. }) = served.hosts.get_mut(&node("a")) {

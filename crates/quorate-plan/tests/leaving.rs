@@ -576,7 +576,9 @@ fn hosts_admit_leaving_for_the_member_it_is_about() {
             asks(ensure.clone(), Some(remove("d", None)), &there),
             "admitted to remove member d1"
         );
-        let unpermitted = format!("unpermitted: `{ensure}` needs a permitted change");
+        let unpermitted = format!(
+            "unpermitted: `{ensure}` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it"
+        );
         let add = Change::AddVoter { node: node("d") };
         for change in [None, Some(remove("c", None)), Some(add)] {
             assert_eq!(asks(ensure.clone(), change, &there), unpermitted);
