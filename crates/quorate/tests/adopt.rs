@@ -218,7 +218,12 @@ fn judge(intent: &Intent, seen: &Observation, recorded: &str) -> String {
             assert!(taken.is_some(), "{place} is not there");
         } else if let Some((place, why)) = line.split_once(" ? ") {
             let (above, key) = place.rsplit_once('/').unwrap();
-            let missing = Missing::no_answer(key, why);
+            // Hosts report these words, not the JSON key.
+            let what = match key {
+                "stored" => "objects that hold an old address",
+                key => key,
+            };
+            let missing = Missing::no_answer(what, why);
             at(&mut seen, above)[key] = json!({ "unknown": missing });
         } else {
             panic!("nothing is recorded by `{line}`");
