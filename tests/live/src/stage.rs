@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use quorate_testkit::conform::{Dated, Found, Happened, follow_runs};
+use quorate_testkit::conform::{DECISIONS_FILE, Dated, Found, Happened, follow_runs};
 use serde_json::Value;
 
 pub use crate::programs::finish;
@@ -88,6 +88,9 @@ pub fn perform(name: &'static str, run: fn(&mut Stage) -> Result<()>) -> Result<
     // A panic here must not prevent the removal of the hosts.
     if catch_unwind(AssertUnwindSafe(|| stage.follow_journals())).is_err() {
         stage.check("journals are followed without a panic", false);
+    }
+    if catch_unwind(AssertUnwindSafe(|| stage.replay_decisions())).is_err() {
+        stage.check("decisions are replayed without a panic", false);
     }
     for name in std::mem::take(&mut stage.bare) {
         let destroyed = stage.quorate(&["local", "destroy", "--cluster", &name, "--yes"]);
@@ -220,6 +223,39 @@ impl Stage {
                 self.check(
                     &format!("{followed} of {all} runs of {name} go ways of the model"),
                     followed == all,
+                );
+            }
+        }
+    }
+
+    /// Checks that `quorate journal replay` makes the recorded decisions of every run again. This includes restores, and killed runs, whose incomplete
+    /// last line is ignored.
+    ///
+    /// A run has nothing to replay if its file is missing or empty: an earlier release wrote none, the disk was full, or it was killed at its start.
+    fn replay_decisions(&mut self) {
+        let entries = |folder: PathBuf| -> BTreeSet<PathBuf> {
+            let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+            entries.map(|entry| entry.path()).collect()
+        };
+        for cluster in entries(self.directory.join("state/quorate/clusters")) {
+            let (mut same, mut all) = (0, 0);
+            for run in entries(cluster.join("runs")) {
+                let file = run.join(DECISIONS_FILE);
+                if !fs::metadata(&file).is_ok_and(|about| about.len() > 0) {
+                    continue;
+                }
+                all += 1;
+                match self.quorate(&["journal", "replay", "--from", &file.to_string_lossy()]) {
+                    Ok(output) if output.status.success() => same += 1,
+                    Ok(output) => self.say(&said(&output)),
+                    Err(error) => self.say(&format!("{error:#}")),
+                }
+            }
+            if all > 0 {
+                let name = cluster.file_name().unwrap_or_default().to_string_lossy();
+                self.check(
+                    &format!("{same} of {all} runs of {name} are replayed with the same decisions"),
+                    same == all,
                 );
             }
         }

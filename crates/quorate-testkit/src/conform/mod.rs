@@ -25,6 +25,7 @@ use goal::Goal;
 pub use happened::{Dated, Happened};
 pub use imagine::imagine;
 use imagine::{bring_bundle, elect_another, led_by_anybody};
+pub use quorate_exec::decisions::FILE as DECISIONS_FILE;
 pub use runs::{Found, Told, follow_runs};
 
 /// Maximum number of effects in flight for which every combination of "happened" and "did not happen" is tried. Real clusters have fewer hosts.
