@@ -168,7 +168,7 @@ fn one_look_is_not_a_death() {
     let there = seen("a+ b+ c+ d+ e,");
     let said = says(&there, &remove("e", None), &[]);
     assert!(
-        said.starts_with("not-proven-dead: it is not certain that e (member e1) is dead: e did not respond to the last 1 of 1 checks, over 0 s (3 checks over 10 s are needed)"),
+        said.starts_with("not-proven-dead: it is not certain that e (member e1) is dead: e did not respond to the last check (a host counts as down after 3 checks and 10 s)"),
         "{said}"
     );
     assert_eq!(
@@ -576,7 +576,9 @@ fn hosts_admit_leaving_for_the_member_it_is_about() {
             asks(ensure.clone(), Some(remove("d", None)), &there),
             "admitted to remove member d1"
         );
-        let unpermitted = format!("unpermitted: `{ensure}` needs a permitted change");
+        let unpermitted = format!(
+            "unpermitted: `{ensure}` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it"
+        );
         let add = Change::AddVoter { node: node("d") };
         for change in [None, Some(remove("c", None)), Some(add)] {
             assert_eq!(asks(ensure.clone(), change, &there), unpermitted);
