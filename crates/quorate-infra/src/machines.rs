@@ -50,6 +50,8 @@ pub(crate) struct Machines<'a> {
     cluster: Option<Cluster<'a>>,
     /// The machines of the plan by instance ID.
     by_id: BTreeMap<&'a str, &'a Resource>,
+    /// The same machines by each of their IP addresses, private and public.
+    by_address: BTreeMap<IpAddr, Vec<&'a Resource>>,
     /// Whether every control-plane node of the cluster is a single machine in the plan. If so, no scaling group contains one.
     complete: bool,
 }
@@ -63,9 +65,18 @@ impl<'a> Machines<'a> {
             .filter(single)
             .filter_map(|resource| Some((resource.was("id")?, resource)))
             .collect();
+        let mut by_address: BTreeMap<IpAddr, Vec<&'a Resource>> = BTreeMap::new();
+        for machine in plan.resources.iter().filter(single) {
+            let mut addresses = BTreeSet::new();
+            gather(&machine.before, false, &mut addresses);
+            for address in addresses {
+                by_address.entry(address).or_default().push(machine);
+            }
+        }
         let mut machines = Self {
             cluster,
             by_id,
+            by_address,
             complete: false,
         };
         if let Some(Cluster { spec, .. }) = cluster {
@@ -91,6 +102,11 @@ impl<'a> Machines<'a> {
         self.by_id.get(id).copied()
     }
 
+    /// The machines that have this IP address in one of their attributes.
+    pub(crate) fn by_address(&self, address: IpAddr) -> Vec<&'a Resource> {
+        self.by_address.get(&address).cloned().unwrap_or_default()
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = &'a Resource> {
         self.by_id.values().copied()
     }
@@ -104,7 +120,7 @@ impl<'a> Machines<'a> {
         }
     }
 
-    /// Determines the role of a machine: by its address in the cluster file, then by the role tag `master`, then by whether etcd has a member at its
+    /// Determines the role of a machine: by its address in the cluster file, then by its role tag, then by whether etcd has a member at its
     /// address. If the cluster, the address or etcd's members are unknown, only the tag and the names of the resource decide.
     pub(crate) fn kind(&self, resource: &Resource) -> Kind {
         let addresses = self.addresses(resource);
@@ -124,7 +140,7 @@ impl<'a> Machines<'a> {
             return found;
         }
         // The cluster file does not contain this machine: it was removed from the file, or never was in it.
-        if role(resource) == Some("master") {
+        if matches!(role(resource), Kind::Master(_)) {
             return Kind::Master(node(resource));
         }
         for address in addresses {
@@ -300,8 +316,14 @@ fn own_tag<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
         .find_map(|between| resource.tag(&format!("quorate{between}{name}")))
 }
 
-fn role(resource: &Resource) -> Option<&str> {
-    own_tag(resource, "role")
+/// The role in the role tag. A value that is not known here means nothing: it may be another word for the control plane.
+fn role(resource: &Resource) -> Kind {
+    let value = own_tag(resource, "role").unwrap_or_default();
+    match value.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
+        "master" | "controlplane" => Kind::Master(node(resource)),
+        "worker" | "balancer" | "loadbalancer" | "bastion" => Kind::Other,
+        _ => Kind::Unknown,
+    }
 }
 
 /// The node name in the tag that Quorate's Terraform modules set. Volumes have this tag, too.
@@ -309,13 +331,12 @@ pub(crate) fn node(resource: &Resource) -> Option<NodeName> {
     own_tag(resource, "node")?.parse().ok()
 }
 
-/// Determines the role of a resource by its role tag. Without this tag, the first name that indicates a role decides: first the names of the resource
+/// Determines the role of a resource by its role tag. Without a known role there, the first name that indicates a role decides: first the names of the resource
 /// itself, then that of its module.
 pub(crate) fn called(resource: &Resource) -> Kind {
     match role(resource) {
-        Some("master") => return Kind::Master(node(resource)),
-        Some(_) => return Kind::Other,
-        None => {}
+        Kind::Unknown => {}
+        known @ (Kind::Master(_) | Kind::Other) => return known,
     }
     let names = [
         Some(resource.name.as_str()),

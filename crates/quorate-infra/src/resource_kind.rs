@@ -117,6 +117,22 @@ const WAYS: [&str; 10] = [
     "network_acl",
 ];
 
+/// Providers that manage no machines.
+const PROVIDERS_WITHOUT_MACHINES: &str = "null terraform local tls random time helm kubernetes kubectl github gitlab vault datadog grafana";
+
+/// Whole words in types that hold permissions, keys, data or monitoring settings.
+const SETTINGS: &str = "iam role policy key keypair kms secret secretsmanager certificate acm ssm s3 bucket rds snapshot ami image zone tag \
+                        cloudwatch alarm log sns sqs";
+
+/// Whether a type of [`Class::Other`] is known to be neither a machine nor a part of one.
+pub(crate) fn is_no_machine(kind: &str) -> bool {
+    let among = |list: &str, word: &str| list.split_whitespace().any(|known| known == word);
+    let provider = kind.split('_').next().unwrap_or_default();
+    among(PROVIDERS_WITHOUT_MACHINES, provider)
+        || kind.split('_').any(|word| among(SETTINGS, word))
+        || SERVICES.iter().any(|word| kind.contains(word))
+}
+
 impl Class {
     pub(crate) fn of(kind: &str) -> Self {
         let has = |words: &[&str]| words.iter().any(|word| kind.contains(word));

@@ -329,7 +329,12 @@ fn disk(resource: &Resource, machines: &Machines<'_>, findings: &mut Vec<Finding
                 format!("{}; its machine is {}", done(resource), holder.address),
             ));
         }
-        Kind::Other | Kind::Unknown => {}
+        Kind::Other => {}
+        Kind::Unknown => findings.push(Finding::error(
+            Code::MachineUnknown,
+            &resource.address,
+            format!("{}; its machine is {}", done(resource), holder.address),
+        )),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks changes for which the lint has no exact rule, but which may still affect the control plane: scaling groups, addresses, DNS records, and
 //! load balancers of other clouds. Start at [`judge`]; [`not_judged`] lists the remaining changes.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_plan::Spec;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::{
     Action, Code, Finding, Invocation, Resource, TerraformPlan,
     machines::{Kind, Machines, called},
-    resource_kind::Class,
+    resource_kind::{Class, is_no_machine},
     terraform::{done, of_api},
 };
 
@@ -44,6 +44,16 @@ const RULED: [&str; 16] = [
     "aws_security_group_rule",
     "aws_vpc_security_group_ingress_rule",
     "aws_vpc_security_group_egress_rule",
+];
+
+/// Attributes in which an address has the ID of its machine.
+const HOLDERS: [&str; 6] = [
+    "instance",
+    "instance_id",
+    "server_id",
+    "assignee_id",
+    "droplet_id",
+    "linode_id",
 ];
 
 /// Provider actions that never affect a machine.
@@ -113,7 +123,8 @@ pub(crate) fn judge(
         Class::Record => record(plan, resource, machines),
         Class::Disk => disk(resource),
         Class::Way => way(resource),
-        Class::Machine | Class::Other => None,
+        Class::Other => other(resource, machines),
+        Class::Machine => None,
     };
     findings.extend(found);
 }
@@ -143,6 +154,20 @@ fn group(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
     })
 }
 
+/// Checks a type that the lint does not know. It may be a machine, contain machines, or connect one to its network.
+fn other(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
+    let may = resource.goes()
+        && !is_no_machine(&resource.kind)
+        && matches!(machines.kind(resource), Kind::Master(_));
+    may.then(|| {
+        let seen = format!(
+            "{}; it may be a control-plane node, or a part of one",
+            done(resource)
+        );
+        Finding::error(Code::NotJudged, &resource.address, seen)
+    })
+}
+
 /// Checks disks of other clouds by their names.
 fn disk(resource: &Resource) -> Option<Finding> {
     let of_control_plane = match called(resource) {
@@ -158,20 +183,22 @@ fn disk(resource: &Resource) -> Option<Finding> {
 
 fn address(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
     let attached = resource.before.pointer("/attachment/0/instance");
-    let holder = resource
-        .was("instance")
-        .or_else(|| resource.was("instance_id"))
-        .or_else(|| attached.and_then(Value::as_str));
-    let moves = [
-        "instance",
-        "instance_id",
-        "attachment",
-        "network_interface_id",
-    ];
-    if !resource.goes() && !moves.iter().any(|key| resource.changes(key)) {
+    let holder = HOLDERS
+        .iter()
+        .filter_map(|key| resource.before.get(*key))
+        .chain(attached)
+        .find_map(|id| match id.as_str() {
+            Some(id) => machines.by_id(id),
+            // Some providers refer to a machine by a number, although its own ID is a string.
+            None => machines.by_id(&id.as_u64()?.to_string()),
+        });
+    let mut moves = HOLDERS
+        .into_iter()
+        .chain(["attachment", "network_interface_id"]);
+    if !resource.goes() && !moves.any(|key| resource.changes(key)) {
         return None;
     }
-    let (kind, whose) = match holder.and_then(|id| machines.by_id(id)) {
+    let (kind, whose) = match holder {
         // If the machine is also destroyed or replaced, the finding about the machine is sufficient.
         Some(machine) if machine.goes() => return None,
         Some(machine) => (
@@ -183,9 +210,13 @@ fn address(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
             "its name is like a control-plane node's".to_owned(),
         ),
     };
-    if !matches!(kind, Kind::Master(_)) {
-        return None;
-    }
+    let (code, whose) = match kind {
+        Kind::Master(_) => (Code::AddressLost, whose),
+        Kind::Unknown if holder.is_some() => {
+            (Code::NotJudged, format!("{whose}, whose role is unknown"))
+        }
+        Kind::Unknown | Kind::Other => return None,
+    };
     let about = &resource.address;
     let seen = format!("{}; {whose}", done(resource));
     let is_endpoint = |spec: &Spec| {
@@ -195,8 +226,8 @@ fn address(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
     };
     // Clients may use this address even if the cluster file has another endpoint.
     Some(match machines.spec().is_none_or(is_endpoint) {
-        true => Finding::error(Code::AddressLost, about, seen),
-        false => Finding::warning(Code::AddressLost, about, seen),
+        true => Finding::error(code, about, seen),
+        false => Finding::warning(code, about, seen),
     })
 }
 
@@ -219,11 +250,24 @@ fn record(plan: &TerraformPlan, resource: &Resource, machines: &Machines<'_>) ->
     if balancer.is_some_and(Resource::goes) {
         return None;
     }
-    let keys = ["private_ip", "public_ip", "private_dns", "public_dns"];
-    let machine = machines
-        .all()
-        .filter(|machine| leads_to(machine, &keys))
+    let mut pointed: Vec<&Resource> = targets
+        .iter()
+        .filter_map(|target| target.parse::<IpAddr>().ok())
+        .flat_map(|address| machines.by_address(address))
+        .collect();
+    for machine in machines.all() {
+        if leads_to(machine, &["private_dns", "public_dns"]) {
+            pointed.push(machine);
+        }
+    }
+    let machine = pointed
+        .iter()
+        .copied()
         .find(|machine| matches!(machines.kind(machine), Kind::Master(_)));
+    let unknown = pointed
+        .iter()
+        .copied()
+        .find(|machine| matches!(machines.kind(machine), Kind::Unknown));
     let host = resource.was("fqdn").or_else(|| resource.was("name"));
     let host = host
         .unwrap_or_default()
@@ -238,19 +282,25 @@ fn record(plan: &TerraformPlan, resource: &Resource, machines: &Machines<'_>) ->
     let target = balancer.or(machine);
     let named = ["k8s", "kube"].iter().any(|word| host.contains(word))
         || matches!(called(resource), Kind::Master(_));
-    let seen = match (endpoint, target) {
-        (Some(true), _) => "it is the endpoint's name".to_owned(),
-        (_, Some(target)) => format!("it points to {}", target.address),
-        (None, None) if named => "its name is like an API's".to_owned(),
-        (Some(false) | None, None) => return None,
+    let (code, seen) = match (endpoint, target) {
+        (Some(true), _) => (Code::AddressLost, "it is the endpoint's name".to_owned()),
+        (_, Some(target)) => (
+            Code::AddressLost,
+            format!("it points to {}", target.address),
+        ),
+        (None, None) if named => (Code::AddressLost, "its name is like an API's".to_owned()),
+        (Some(false) | None, None) => (
+            Code::NotJudged,
+            format!("it points to {}, whose role is unknown", unknown?.address),
+        ),
     };
     let about = &resource.address;
     let seen = format!("{}; {seen}", what(resource));
     // Operators change the target of a name to replace a load balancer, or to introduce the first one. So this is only a warning.
     let certain = resource.goes() && endpoint != Some(false);
     Some(match certain {
-        true => Finding::error(Code::AddressLost, about, seen),
-        false => Finding::warning(Code::AddressLost, about, seen),
+        true => Finding::error(code, about, seen),
+        false => Finding::warning(code, about, seen),
     })
 }
 

@@ -399,3 +399,102 @@ fn machines_disks_and_networks_of_more_providers() {
     assert_eq!(of("hcloud_volume.worker"), [""; 0]);
     assert_eq!(of("kubernetes_persistent_volume.controller"), [""; 0]);
 }
+
+fn destroyed(address: &str, before: Value) -> Value {
+    change(address, &["delete"], before, Value::Null)
+}
+
+fn kept(address: &str, values: Value) -> Value {
+    change(address, &["no-op"], values.clone(), values)
+}
+
+#[test]
+fn parts_of_a_machine_without_a_role_are_errors() {
+    for (code, address, before) in [
+        (
+            "machine-unknown",
+            "aws_volume_attachment.one",
+            json!({"instance_id": "i-11"}),
+        ),
+        ("not-judged", "aws_eip.one", json!({"instance": "i-11"})),
+        (
+            "not-judged",
+            "aws_route53_record.one",
+            json!({"name": "api.example.com", "records": ["10.0.0.11"]}),
+        ),
+    ] {
+        let with = |name: &str| {
+            found(&[
+                destroyed(address, before.clone()),
+                kept("aws_instance.cp", machine(name)),
+            ])
+        };
+        assert_eq!(with("cp-1"), [format!("{code} {address}")]);
+        assert_eq!(with("worker-1"), [""; 0], "{address}");
+    }
+}
+
+#[test]
+fn only_a_known_role_in_the_tag_overrides_the_name() {
+    let of = |name: &str, role: &str| {
+        let before = json!({"id": "i-11", "tags": {"quorate/role": role}});
+        found(&[destroyed(&format!("aws_instance.{name}"), before)])
+    };
+    for role in ["control-plane", "controlPlane", "Master"] {
+        assert_eq!(of("box", role), ["master-destroyed aws_instance.box"]);
+    }
+    assert_eq!(of("master", "cp"), ["master-destroyed aws_instance.master"]);
+    assert_eq!(of("box", "cp"), ["machine-unknown aws_instance.box"]);
+    assert_eq!(of("master", "worker"), [""; 0]);
+}
+
+#[test]
+fn addresses_and_records_of_other_clouds_are_traced_to_their_machines() {
+    let server =
+        json!({"id": "42", "ipv4_address": "198.51.100.11", "network": [{"ip": "10.0.0.11"}]});
+    for (address, before) in [
+        (
+            "cloudflare_record.api",
+            json!({"name": "api", "content": "198.51.100.11"}),
+        ),
+        (
+            "cloudflare_record.api",
+            json!({"name": "api", "content": "10.0.0.11"}),
+        ),
+        ("hcloud_floating_ip.api", json!({"server_id": 42})),
+    ] {
+        let all = [
+            destroyed(address, before),
+            kept("hcloud_server.master", server.clone()),
+        ];
+        assert_eq!(found(&all), [format!("address-lost {address}")]);
+    }
+}
+
+#[test]
+fn an_unknown_type_with_the_name_of_a_control_plane_node_is_an_error() {
+    let of = |address: &str| judged(&[destroyed(address, json!({"id": "1"}))]);
+    for address in [
+        "esxi_guest.k8s_master",
+        "aws_cloudformation_stack.k8s_masters",
+        "module.masters.aws_cloudformation_stack.this",
+        "openstack_networking_port_v2.master",
+    ] {
+        assert_eq!(of(address), (vec![format!("not-judged {address}")], vec![]));
+    }
+    for address in [
+        "esxi_guest.worker",
+        "module.control_plane.aws_iam_instance_profile.master",
+        "module.control_plane.aws_iam_role_policy_attachment.master",
+        "module.control_plane.aws_route53_zone.private",
+        "module.control_plane.aws_s3_bucket_versioning.this",
+        "null_resource.master",
+        "terraform_data.master",
+        "local_file.master",
+        "tls_private_key.master",
+        "aws_db_instance.master",
+        "helm_release.ingress_controller",
+    ] {
+        assert_eq!(of(address), (vec![], vec![address.to_owned()]));
+    }
+}
