@@ -1,5 +1,7 @@
 //! Lint findings as text: the problem, its location, the reason, and the solution.
 
+use std::collections::BTreeMap;
+
 use quorate_base::escape;
 use quorate_infra::{Finding, Severity};
 use serde::Serialize;
@@ -27,6 +29,9 @@ pub struct Report<'a> {
 /// How many of these changes the text output lists.
 const NOT_JUDGED_SHOWN_MAX: usize = 10;
 
+/// How many findings the text output shows.
+const FINDINGS_SHOWN_MAX: usize = 20;
+
 impl<'a> Report<'a> {
     /// Creates a report and counts the findings.
     pub fn new(subject: &'a str, findings: &'a [Finding]) -> Self {
@@ -49,10 +54,12 @@ impl<'a> Report<'a> {
     }
 }
 
-/// The report as text.
+/// The report as text. Errors come first, so that no warning displaces one.
 pub fn text(report: &Report<'_>, paint: Paint) -> String {
     let mut out = String::new();
-    for finding in report.findings {
+    let mut findings: Vec<&Finding> = report.findings.iter().collect();
+    findings.sort_by_key(|finding| finding.severity != Severity::Error);
+    for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
         let (style, word) = match finding.severity {
             Severity::Error => (Style::Bad, "error"),
             Severity::Warning => (Style::Warn, "warning"),
@@ -63,6 +70,13 @@ pub fn text(report: &Report<'_>, paint: Paint) -> String {
         for (label, text) in [("why:", &finding.why), ("fix:", &finding.fix)] {
             out += &format!("    {} {text}\n", paint.paint(Style::Bold, label));
         }
+    }
+    let mut rest: BTreeMap<String, usize> = BTreeMap::new();
+    for finding in findings.iter().skip(FINDINGS_SHOWN_MAX) {
+        *rest.entry(finding.code.to_string()).or_default() += 1;
+    }
+    for (code, more) in rest {
+        out += &format!("{code}: {more} more, which `-o json` names\n");
     }
     let shown = report.not_judged.iter().take(NOT_JUDGED_SHOWN_MAX);
     for address in shown.clone() {
@@ -86,4 +100,31 @@ pub fn text(report: &Report<'_>, paint: Paint) -> String {
     }
     out.push('\n');
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_infra::Code;
+
+    use super::*;
+
+    #[test]
+    fn many_findings_are_summarised_and_errors_come_first() {
+        let finding = |code, severity| Finding {
+            code,
+            severity,
+            about: "aws_instance.master".into(),
+            seen: "seen".into(),
+            why: "why".into(),
+            fix: "fix".into(),
+        };
+        let mut findings = vec![finding(Code::ProtectionLifted, Severity::Warning); 300];
+        findings.push(finding(Code::MasterDestroyed, Severity::Error));
+        let shown = text(&Report::new("plan", &findings), Paint::default());
+        assert!(shown.starts_with("error[master-destroyed]"), "{shown}");
+        assert_eq!(shown.lines().count(), 4 * FINDINGS_SHOWN_MAX + 2);
+        let end =
+            "protection-lifted: 281 more, which `-o json` names\nplan: 1 error, 300 warnings\n";
+        assert!(shown.ends_with(end), "{shown}");
+    }
 }
