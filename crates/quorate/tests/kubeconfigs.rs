@@ -178,6 +178,31 @@ fn an_old_address_that_remains_is_an_error() {
     assert!(String::from_utf8(after).unwrap().contains(NEW));
 }
 
+#[test]
+fn an_entry_that_cannot_be_checked_is_named() {
+    let folder = folder(&api::authority().0);
+    let public = "{name: public, cluster: {server: 'https://203.0.113.5:6443', certificate-authority: gone.crt}}";
+    let named = "cluster `public`, https://203.0.113.5:6443";
+    let alone = format!("clusters: [{public}]\n");
+    let (output, _) = rewrite(folder.path(), alone.as_bytes(), &[]);
+    let message = said(&output);
+    assert_eq!(output.status.code(), Some(3), "{message}");
+    assert!(message.contains(named), "{message}");
+    assert!(message.contains("`--ca FILE`"), "{message}");
+    for server in [OLD, NEW] {
+        let text =
+            format!("clusters: [{public}, {{name: lab, cluster: {{server: '{server}'}}}}]\n");
+        let (output, after) = rewrite(folder.path(), text.as_bytes(), &[]);
+        let message = said(&output);
+        assert!(output.status.success(), "{message}");
+        assert!(
+            message.contains(&format!("not checked: {named}")),
+            "{message}"
+        );
+        assert_eq!(after, text.replace(OLD, NEW).as_bytes());
+    }
+}
+
 /// Kubeconfigs of two clusters. The current context is production.
 fn merged(production: &Api, lab: &Api) -> (String, String) {
     let of = |name: &str, api: &Api| {

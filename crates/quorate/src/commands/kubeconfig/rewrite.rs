@@ -64,15 +64,25 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
     let is_old = |server: &str| old.iter().any(|old| same_server(old, server));
     let mut authority = Authority::new(&cluster, &to, arguments.ca.as_deref())?;
     let mut sorted = Sorted::default();
-    for (at, entry) in entries.iter().enumerate() {
-        let Some(server) = entry.server().filter(|server| !same_server(server, &to)) else {
+    // Entries with an old address come first: only they make Quorate read the CA from the hosts, and the others need it too.
+    let mut ordered: Vec<_> = entries.iter().enumerate().collect();
+    ordered.sort_by_key(|(_, entry)| !entry.server().is_some_and(is_old));
+    for (at, entry) in ordered {
+        let Some(server) = entry.server() else {
             continue;
         };
+        if same_server(server, &to) {
+            sorted.uses_endpoint = true;
+            continue;
+        }
         let ca = entry.ca_pem(path.parent().unwrap_or(Path::new(".")));
         let of = match ca.map_err(|error| error.to_string()) {
             // It may be for another cluster at the same private address, whose credentials would then be sent to this one.
-Ok(None) if entry.skips_verification() && arguments.from.is_empty() => Err("it has insecure-skip-tls-verify, so its cluster is unknown: confirm it with --from".to_owned()),
-// The entry has an old address, and no CA that could belong to another cluster.
+            Ok(None) if entry.skips_verification() && arguments.from.is_empty() => {
+                let why = "it has insecure-skip-tls-verify, so its cluster is unknown: confirm it with --from";
+                Err(why.to_owned())
+            }
+            // The entry has an old address, and no CA that could belong to another cluster.
             Ok(None) if is_old(server) => Ok(true),
             Ok(None) => Ok(false),
             Ok(Some(ca)) => authority.is(&ca, entry, is_old(server)).await,
@@ -90,8 +100,13 @@ Ok(None) if entry.skips_verification() && arguments.from.is_empty() => Err("it h
             (false, Ok(true)) => sorted.remain.push(format!(
                 "{line}: its certificate authority is this cluster's, its server is no control-plane node of the cluster file"
             )),
-            (false, Ok(false) | Err(_)) => {}
+            (false, Err(why)) => sorted.unchecked.push(format!("{line}: {why}")),
+            (false, Ok(false)) => {}
         }
+    }
+    // No entry is known to be this cluster's, so it is probably one of those that could not be checked.
+    if sorted.changes.is_empty() && !sorted.uses_endpoint {
+        sorted.remain.append(&mut sorted.unchecked);
     }
     if !sorted.changes.is_empty() {
         let new = quorate_kube::replace_servers(&text, |at, _| {
@@ -114,6 +129,10 @@ struct Sorted {
     others: Vec<String>,
     /// Entries that may use an old address of this cluster, and that remain unchanged.
     remain: Vec<String>,
+    /// Entries with another server, whose CA could not be compared with this cluster's.
+    unchecked: Vec<String>,
+    /// Whether an entry already points to the endpoint.
+    uses_endpoint: bool,
 }
 
 impl Sorted {
@@ -135,6 +154,9 @@ impl Sorted {
             console.say(format!(
                 "`{file}`: {line} stays: its certificate authority is not this cluster's"
             ));
+        }
+        for line in first(&self.unchecked) {
+            console.say(format!("`{file}`: not checked: {line}"));
         }
         if !self.remain.is_empty() {
             let mut failure = Failure::new(
