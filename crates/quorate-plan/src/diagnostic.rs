@@ -12,6 +12,7 @@ use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet, normali
 use serde::Serialize;
 
 pub use code::{Code, explain};
+pub(crate) use secrets::hide_credentials;
 
 /// Maximum width of a source line that is shown completely, in columns. Longer lines are cut around the marked part.
 const WIDTH: usize = 110;

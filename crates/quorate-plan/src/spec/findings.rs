@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::diagnostic::{Also, Code, Diagnostic, Severity};
+use crate::diagnostic::{Also, Code, Diagnostic, Severity, hide_credentials};
 
 /// Maximum number of reported messages of one severity. Nobody reads more at a time, and each message costs a pass through the text.
 const TOLD_MAX: usize = 20;
@@ -108,6 +108,7 @@ impl<'a> Findings<'a> {
         mut self,
         value: Option<T>,
     ) -> Result<(T, Vec<Diagnostic>), Vec<Diagnostic>> {
+        hide_credentials(&mut self.found, self.text);
         self.found.sort_by_key(|found| found.span.start);
         let untold = self.errors.saturating_sub(TOLD_MAX);
         let (mut errors, warnings): (Vec<_>, Vec<_>) = self
