@@ -99,7 +99,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
     let pinned = read_pinned(&known_hosts)?;
     let mut fresh: Vec<(NodeName, String, Vec<HostKey>)> = Vec::new();
     let mut trouble = Vec::new();
-    let mut unreached = false;
+    let mut unreached = Vec::new();
     let control = Control::new(cluster.directories.sockets());
     control
         .prepare()
@@ -117,7 +117,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
             }
             Err(why) => {
                 trouble.push(format!("{node}: {why}"));
-                unreached = true;
+                unreached.push(way.alias.clone().unwrap_or_else(|| way.address.to_string()));
                 continue;
             }
         };
@@ -166,12 +166,20 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
         format!("{} not trusted", counted(trouble.len(), "host")),
     );
     failure.causes = trouble;
-    if unreached {
-        failure = failure.hint(
-            "Quorate connects as your `ssh` does: a jump host belongs in ~/.ssh/config, under the host's address or name; log in to it once with `ssh`, so that its own key is known",
-        );
+    if !unreached.is_empty() {
+        failure = failure.hint(jump_host_hint(&unreached));
     }
     Err(failure)
+}
+
+/// Explains how to reach hosts through a jump host. `hosts` are the aliases or addresses that Quorate passes to `ssh`.
+fn jump_host_hint(hosts: &[String]) -> String {
+    format!(
+        "if you need a jump host, log in to it once with `ssh`, so that its key is known, and add it to ~/.ssh/config. \
+         A block under a node's name only applies if its `HostName` is the address in the cluster file. This one applies:\n\n\
+         Host {}\n    ProxyJump USER@JUMP_HOST",
+        hosts.join(" ")
+    )
 }
 
 /// Asks once for all keys, or accepts those with an expected fingerprint.
@@ -296,6 +304,13 @@ mod tests {
 
     // A key for this test only. Its fingerprint was printed by `ssh-keygen -l`.
     const KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIBqOtxnwkQ0Ed4uVHOlvpz2DVStWwg2TvmdCIa2rbi3K";
+
+    #[test]
+    fn the_hint_has_a_block_for_the_hosts_that_were_not_reached() {
+        let hint = jump_host_hint(&["10.0.0.11".into(), "cp-2".into()]);
+        let block = "\nHost 10.0.0.11 cp-2\n    ProxyJump USER@JUMP_HOST";
+        assert!(hint.ends_with(block), "{hint}");
+    }
 
     #[test]
     fn keys_are_read_and_nothing_else_is() {
