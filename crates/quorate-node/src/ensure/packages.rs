@@ -349,7 +349,7 @@ async fn hold(work: &Work<'_>, packages: &Packages) -> Result<(), ActionError> {
         let hold = Command::new("apt-mark", TOOL_WITHIN)
             .arg("hold")
             .args(&loose);
-        work.tools.run(hold).await?;
+        unattended(work, hold).await?;
     }
     match missing(work.paths, packages)?.as_slice() {
         [] => Ok(()),

@@ -285,3 +285,16 @@ async fn an_upgrade_that_is_at_work_is_waited_for() {
     assert!(matches!(err, ActionError::Late { .. }), "{err}");
     assert!(err.to_string().contains("with pid 7"), "{err}");
 }
+
+/// An upgrade may start between the installation and the hold.
+#[tokio::test]
+async fn the_hold_waits_for_the_lock_too() {
+    let machine = machine(&["1.35.4-1.1"]);
+    machine.write(
+        "/script/apt-mark",
+        "echo 'dpkg: error: dpkg frontend lock was locked by another process with pid 7' >&2; exit 100\n",
+    );
+    let err = installed_on(&machine, &packages()).await.unwrap_err();
+    assert!(matches!(err, ActionError::Late { .. }), "{err}");
+    assert!(err.to_string().contains("with pid 7"), "{err}");
+}
