@@ -12,6 +12,8 @@ description:
   - Hosts are in the groups C(quorate_masters), C(quorate_workers) and C(quorate_loadbalancers), all of them in C(quorate).
   - Host keys are checked against those that C(quorate trust) pinned, then against the user's own.
   - Does not set C(ansible_ssh_common_args), so a jump host from another inventory still applies.
+  - For the host keys, sets C(ansible_ssh_extra_args), C(ansible_sftp_extra_args) and C(ansible_scp_extra_args) on each host of a cluster file.
+    They override a group's values, so move a jump host from there to C(ansible_ssh_common_args).
 options:
   plugin:
     description: The name of this plugin.
