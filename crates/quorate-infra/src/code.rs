@@ -97,8 +97,8 @@ lint checks the quorum, and reports a warning if the other control-plane nodes k
     "To destroy a cluster on purpose, use `terraform destroy`, which asks for confirmation.";
 
     MachineUnknown = "machine-unknown", "a machine that may be a control-plane node",
-    "The plan destroys, replaces or stops a machine, and its role is unknown: neither its tag `quorate/role`, nor its name, nor a cluster file \
-identifies it.",
+    "The plan destroys, replaces or stops a machine, or detaches its volume, and its role is unknown: neither its tag `quorate/role`, nor its name, \
+nor a cluster file identifies it.",
     "use `-f` with the cluster file, which has the addresses of control-plane nodes, or tag the machine with its role: `quorate/role` is `master` or `worker`",
     "";
 
