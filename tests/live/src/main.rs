@@ -26,6 +26,7 @@ mod convert_away;
 mod convert_back;
 mod convert_census;
 mod convert_cloud;
+mod convert_large;
 mod convert_names;
 mod convert_odd;
 mod convert_outside;
@@ -292,6 +293,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "nodes with fully qualified names: adopt names the one missing from the file, then one control-plane node becomes three",
         run: convert_names::run,
+    },
+    Case {
+        name: "convert-large",
+        full: true,
+        budget_s: 600,
+        kubernetes: None,
+        about: "10,000 Secrets and 1,500 large CRDs are searched, an image with a short name is copied from a worker, and the cluster is converted",
+        run: convert_large::run,
     },
     Case {
         name: "convert-alike",

@@ -1,0 +1,135 @@
+//! A cluster with 10,000 Secrets and 1,500 CustomResourceDefinitions of 100 KB is searched completely and converted. Only a worker has the image of
+//! one of its DaemonSets, whose name has no registry.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use quorate_kube::{Client, Kubeconfig};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::{
+    bring_up::healthy,
+    conversion::{cluster_file, old_kubeconfig, trusted},
+    foreign::{Foreign, MASTER, Shape, WORKERS, official},
+    stage::{Stage, said},
+};
+
+const NAME: &str = "live-large";
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// Runs this case.
+pub fn run(stage: &mut Stage) -> Result<()> {
+    let foreign = Foreign::make(stage, NAME, "172.31.79.0/24", &Shape::default())?;
+    let hosts = &foreign.hosts;
+    let file = &cluster_file(stage, hosts, NAME)?;
+    trusted(stage, hosts, file)?;
+    let pause = official(stage, "pause")?;
+    hosts.run(
+        WORKERS[1],
+        &format!("ctr -n k8s.io images tag {pause} docker.io/library/agent:1"),
+    )?;
+
+    let kubeconfig = old_kubeconfig(stage, hosts)?;
+    let old = format!("https://{}:6443", hosts.address(MASTER)?);
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let client = Client::new(&Kubeconfig::load(&kubeconfig)?, None)?;
+        create_many(&client, SECRETS, 10_000, |n| secret(&format!("s{n}"), &"x".repeat(1000))).await?;
+        create_many(&client, DEFINITIONS, 1_500, definition).await?;
+        let mut last = definition(9_999);
+        last["spec"]["conversion"] = json!({
+            "strategy": "Webhook", "webhook": { "conversionReviewVersions": ["v1"], "clientConfig": { "url": old } },
+        });
+        client.create(DEFINITIONS, &last, WITHIN).await?;
+        client.create(SECRETS, &secret("z", &format!("server: {old}")), WITHIN).await?;
+        client.create("/apis/apps/v1/namespaces/default/daemonsets", &agent(), WITHIN).await?;
+        anyhow::Ok(())
+    })?;
+    stage.say("the cluster has its objects");
+
+    let report = said(&stage.succeed(&["adopt", file])?);
+    stage.say(&report);
+    for object in ["Secret default/z", "k9999s.example.org"] {
+        stage.check(
+            &format!("`adopt` finds the old address in {object}"),
+            report.contains(object),
+        );
+    }
+    stage.kubectl(
+        &kubeconfig,
+        &[
+            "delete",
+            "secret/z",
+            "crd/k9999s.example.org",
+            "--wait=false",
+        ],
+    )?;
+    stage.succeed(&["convert", "--yes", "-f", file])?;
+    healthy(stage, file, Duration::from_secs(180))?;
+    for node in ["cp-2", "cp-3"] {
+        let has_it = hosts.holds(
+            node,
+            "ctr -n k8s.io images list -q | grep -qx docker.io/library/agent:1",
+        );
+        stage.check(&format!("{node} has the worker's image"), has_it);
+    }
+    Ok(())
+}
+
+/// Creates numbered objects, eight at a time.
+async fn create_many(
+    client: &Client,
+    path: &'static str,
+    count: usize,
+    object: fn(usize) -> Value,
+) -> Result<()> {
+    const AT_ONCE: usize = 8;
+    let mut writers = JoinSet::new();
+    for first in 0..AT_ONCE {
+        let client = client.clone();
+        writers.spawn(async move {
+            for number in (first..count).step_by(AT_ONCE) {
+                client.create(path, &object(number), WITHIN).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    writers.join_all().await.into_iter().collect()
+}
+
+fn secret(name: &str, config: &str) -> Value {
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "stringData": { "config": config } })
+}
+
+/// Its version is not served. Otherwise the controllers' watches of 1,500 resources would saturate a small machine.
+fn definition(number: usize) -> Value {
+    let schema =
+        json!({ "openAPIV3Schema": { "type": "object", "description": "x".repeat(100_000) } });
+    json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": { "name": format!("k{number}s.example.org") },
+        "spec": {
+            "group": "example.org", "scope": "Cluster",
+            "names": { "kind": format!("K{number}"), "plural": format!("k{number}s") },
+            "versions": [{ "name": "v1", "served": false, "storage": true, "schema": schema }],
+        },
+    })
+}
+
+/// Runs on the new control-plane nodes and on the worker that has its image.
+fn agent() -> Value {
+    let labels = json!({ "app": "agent" });
+    let elsewhere = json!({ "key": "kubernetes.io/hostname", "operator": "NotIn", "values": [MASTER, WORKERS[0]] });
+    json!({
+        "apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": { "name": "agent" },
+        "spec": { "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": {
+            "containers": [{ "name": "agent", "image": "agent:1" }],
+            "tolerations": [{ "operator": "Exists" }],
+            "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": {
+                "nodeSelectorTerms": [{ "matchExpressions": [elsewhere] }],
+            } } },
+        } } },
+    })
+}
