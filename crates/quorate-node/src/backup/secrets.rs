@@ -143,3 +143,69 @@ fn sealed<C: KeyInit + Aead>(
     let plain = cipher.decrypt(GenericArray::from_slice(nonce), Payload { msg, aad });
     plain.ok().map(Zeroizing::new).map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Objects as kube-apiserver 1.35.4 has stored them: provider, length of the key, path and value.
+    const STORED: [(&str, usize, &str, &str); 3] = [
+        (
+            "aescbc",
+            32,
+            "/registry/secrets/default/a",
+            "azhzOmVuYzphZXNjYmM6djE6azrox7zUFwFH6FE9BQ7q0p2sb5hFyf5SiFub26AFoa+kdz9YVdIxgxLqY16knthQrK8NhmfakoQqHlOOF9jnpYCB2lRT6GAh09XPC4evitFP\
+             6Q61b638OGfrwChChJIRfaf8zhbmSm7l0GVoeTmVLv/vDrxBceqHjnN2UzAKtQiiucBjwOy91e83qWq0ICO4YRTLThWRTgZ9VpU4TnyJnOiSQgzwNhU98I1Fnj6E3xr14lw5\
+             hz9KYb25VMSaQBD+V2s=",
+        ),
+        (
+            "aesgcm",
+            16,
+            "/registry/configmaps/default/a",
+            "azhzOmVuYzphZXNnY206djE6azrUnHz5sig2md6kubu899200un6Ivy/LwAMOQhBTd3Id+GwxBJz5NJgrc8rPLt9E4tR19uyrrw85wUBHNOh56+NtwbUavMKq4ARno6CSOa8\
+             HCVTFhOpvJ6/WGKS32RWpYhSZ7ir/SPdjbmhJvMdBOrpNK0e8EjNUMW65RjuqA==",
+        ),
+        (
+            "secretbox",
+            32,
+            "/registry/serviceaccounts/default/a",
+            "azhzOmVuYzpzZWNyZXRib3g6djE6azojKcX929IjZJO8TVB/HK5fGXKpNm+C5/c5lg7qyzuoEuM6cUQ3SmHiApSH8UcxpOaydeP5O1OjcBBqc3I7ypP9sGs/aKoNC1iRiJwO\
+             yFd5NoL4JgEBNuWkORTlNFly3sII0rwRimkPQBo5nZ5DfgAWO6tBM3E7/csOX0Hb6y5Ok4onu+dyJaA/3kEs/f0u",
+        ),
+    ];
+
+    #[test]
+    fn only_the_key_of_the_api_server_opens_a_stored_object() {
+        for (provider, key_bytes, path, stored) in STORED {
+            let stored = BASE64_STANDARD.decode(stored).unwrap();
+            let key = |name: &str, letters: &str| {
+                let secret = BASE64_STANDARD.encode(&letters.repeat(2)[..key_bytes]) + "\n";
+                (
+                    provider.to_owned(),
+                    json!({ "name": name, "secret": secret }),
+                )
+            };
+            let (right, wrong) = (key("k", "0123456789abcdef"), key("k", "0123456789abcdeF"));
+            let renamed = key("other", "0123456789abcdef");
+            let opened =
+                |stored: &[u8], keys: &[(String, Value)]| open(path.as_bytes(), stored, keys);
+            let keys = [wrong, renamed, right];
+            assert_eq!(
+                opened(&stored, &keys),
+                SecretsCheck::Decrypted,
+                "{provider}"
+            );
+            assert_eq!(opened(&stored, &keys[..2]), SecretsCheck::Unreadable);
+            assert_eq!(opened(&stored[..30], &keys), SecretsCheck::Unreadable);
+        }
+        assert!(SecretsCheck::Unreadable.require_readable("").is_err());
+    }
+
+    #[test]
+    fn other_values_need_no_key_of_the_backup() {
+        assert_eq!(open(b"", b"k8s\0", &[]), SecretsCheck::Plaintext);
+        assert_eq!(open(b"", b"k8s:enc:kms:v2:a:", &[]), SecretsCheck::NeedKms);
+    }
+}
