@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use quorate_backup::{keys, store::Store};
+use quorate_plan::{Ensure, HostState, Intent, Plan};
 
 use crate::{
     cluster::{self, ClusterFile},
@@ -122,6 +123,40 @@ impl RecipientArgument {
         }
         Ok(own)
     }
+}
+
+/// Names the operator's key if the plan schedules backups for it.
+///
+/// # Errors
+/// If this machine lacks that key, because another one saved the plan. That machine may be gone, and the key with it.
+pub(super) fn confirm_own_key(
+    plan: &Plan,
+    intent: &Intent,
+    cluster: &ClusterFile,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let uses_it = plan.steps().any(|step| {
+        matches!(&step.ensure, Ensure::Host(HostState::BackupsScheduled(state))
+            if state.schedule.as_ref().is_some_and(|one| one.recipients == intent.own_recipients))
+    });
+    if !uses_it {
+        return Ok(());
+    }
+    let path = cluster.directories.backup_identity();
+    let is_here = path.exists()
+        && cluster::own_identity(&cluster.directories)
+            .is_ok_and(|own| own == intent.own_recipients);
+    if !is_here {
+        return Err(Failure::usage("the plan encrypts backups for a key that this machine does not have").hint(format!(
+            "copy the key from the machine that saved the plan to `{}`, or name your own in `backups.recipients` and plan again",
+            path.display()
+        )));
+    }
+    console.warn(format!(
+        "backups are encrypted for the key `{}`. Copy it to another machine: no backup can be opened without it",
+        path.display()
+    ));
+    Ok(())
 }
 
 /// The error for a directory of backups.

@@ -9,9 +9,7 @@ use quorate_exec::{
     operation::{Ending, Frontend, Planned, Ran, dns_follow_up, operate},
     settle,
 };
-use quorate_plan::{
-    Ensure, Event, Goal, HostState, Intent, Plan, assessment::assess, event::Verdict, plan::Waiting,
-};
+use quorate_plan::{Event, Goal, Intent, Plan, assessment::assess, event::Verdict, plan::Waiting};
 
 use super::{
     bundle::check_components,
@@ -142,7 +140,7 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
             console.say(format!("\n{}: {size}", name(intent, console)));
             say_changes_here(plan, cluster, console, self.reach).await?;
             say_to_register(plan, &intent.spec, console);
-            warn_of_own_key(plan, intent, cluster, console);
+            super::backup::confirm_own_key(plan, intent, cluster, console)?;
         }
         say_rest(planning, console);
         if let Some(failure) = refused(planning) {
@@ -205,20 +203,6 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
 
     fn waits_for_health(&mut self, reason: &str) {
         say_reason(reason, self.console);
-    }
-}
-
-/// Names the operator's key if the plan schedules backups for it.
-fn warn_of_own_key(plan: &Plan, intent: &Intent, cluster: &ClusterFile, console: &mut Console) {
-    let uses_it = plan.steps().any(|step| {
-        matches!(&step.ensure, Ensure::Host(HostState::BackupsScheduled(state))
-            if state.schedule.as_ref().is_some_and(|one| one.recipients == intent.own_recipients))
-    });
-    if uses_it {
-        console.warn(format!(
-            "backups are encrypted for the key `{}`. Copy it to another machine: no backup can be opened without it",
-            cluster.directories.backup_identity().display()
-        ));
     }
 }
 

@@ -104,6 +104,7 @@ pub(super) async fn take(
             say_where_the_backup_goes(&cluster, console);
         }
         say_where_the_way_back_ends(&intent.goal, console);
+        super::backup::confirm_own_key(&planning.plan, &intent, &cluster, console)?;
         check_components(&cluster, &planning.plan, console)?;
         known::remember(&cluster, &intent)?;
         let operator = world.operator(&identity::new_run_id());
