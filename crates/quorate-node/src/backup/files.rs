@@ -148,7 +148,8 @@ pub(crate) fn put_back(paths: &Paths, extracted: &Path) -> Result<(), ActionErro
 /// The keys of an EncryptionConfiguration, with their providers. Empty for any other file.
 pub(super) fn encryption_keys(content: &[u8]) -> Vec<(String, Value)> {
     let text = String::from_utf8_lossy(content);
-    if !text.contains("EncryptionConfiguration") {
+    // The API server also accepts the kind's earlier name.
+    if !text.contains("EncryptionConfig") {
         return Vec::new();
     }
     let config: Value = serde_saphyr::from_str(&text).unwrap_or_default();
@@ -188,6 +189,15 @@ mod tests {
             "kind: EncryptionConfiguration\nresources: [{{ providers: [{{ aescbc: {{ keys: [{}] }} }}, {{ identity: {{}} }}] }}]",
             keys.join(", ")
         )
+    }
+
+    #[test]
+    fn both_kinds_of_an_encryption_configuration_have_keys() {
+        let current = encryption(&["b2xk"]);
+        let earlier = current.replace("EncryptionConfiguration", "EncryptionConfig");
+        for text in [current, earlier] {
+            assert_eq!(encryption_keys(text.as_bytes()).len(), 1);
+        }
     }
 
     #[test]

@@ -18,19 +18,19 @@ use zeroize::Zeroizing;
 use super::{files::encryption_keys, programs::DATABASE_WITHIN};
 use crate::{durable, error::ActionError, shown};
 
-/// How many Secrets are tried. One is enough: clusters may have single Secrets whose key is long gone.
+/// How many Secrets are tried. Clusters may have single Secrets whose key is long gone.
 const SAMPLE: u32 = 16;
 
 /// How every stored object begins.
 const MAGIC: &[u8] = b"k8s\0";
 
 /// What is known about the Secrets in a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum SecretsCheck {
     /// There are none.
     None,
-    /// Those that were tried are not encrypted at rest.
+    /// Most of those that were tried are not encrypted at rest.
     Plaintext,
     /// Their keys are in a key management service.
     NeedKms,
@@ -85,7 +85,22 @@ pub(super) async fn check(
         let stored = Zeroizing::new(secret.value);
         open(&secret.key, &stored, &keys)
     });
-    Ok(results.max().unwrap_or(SecretsCheck::None))
+    Ok(verdict(&results.collect::<Vec<_>>()))
+}
+
+/// A backup only counts as unreadable if most of the sample is, and none of it is known to be encrypted with a key in use.
+fn verdict(sample: &[SecretsCheck]) -> SecretsCheck {
+    use SecretsCheck::{Decrypted, NeedKms, Plaintext, Unreadable};
+    let count = |kind| sample.iter().filter(|one| **one == kind).count();
+    match [Decrypted, NeedKms]
+        .into_iter()
+        .find(|kind| count(*kind) > 0)
+    {
+        Some(kind) => kind,
+        None if count(Unreadable) > count(Plaintext) => Unreadable,
+        None if count(Plaintext) > 0 => Plaintext,
+        None => SecretsCheck::None,
+    }
 }
 
 /// An encrypted value begins with `k8s:enc:PROVIDER:v1:KEY:`.
@@ -201,6 +216,16 @@ mod tests {
             assert_eq!(opened(&stored[..30], &keys), SecretsCheck::Unreadable);
         }
         assert!(SecretsCheck::Unreadable.require_readable("").is_err());
+    }
+
+    #[test]
+    fn one_lost_key_does_not_stop_all_backups() {
+        use SecretsCheck::{Decrypted, NeedKms, Plaintext, Unreadable};
+        for good in [Decrypted, NeedKms, Plaintext] {
+            assert_eq!(verdict(&[good, Unreadable, good]), good);
+        }
+        assert_eq!(verdict(&[Unreadable, Plaintext, Unreadable]), Unreadable);
+        assert_eq!(verdict(&[]), SecretsCheck::None);
     }
 
     #[test]
