@@ -22,6 +22,12 @@
       changed_when: quorate_taken.rc == 0 and (quorate_taken.stdout | from_json).steps > 0
       register: quorate_taken
 
+    - name: Show where the key of the backups is
+      ansible.builtin.debug:
+        msg: "{{ quorate_taken.stderr_lines | select('search', 'backup-identity') | list }}"
+      run_once: true
+      when: "'backup-identity' in quorate_taken.stderr"
+
     - name: Record the remaining steps
       ansible.builtin.set_fact:
         quorate_left: "{{ (quorate_taken.stdout | from_json).steps }}"

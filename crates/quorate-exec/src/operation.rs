@@ -176,6 +176,7 @@ pub async fn dns_follow_up<H: Hosts, I: Infra>(
     let mut intent = intent.clone();
     intent.goal = Goal::Converge;
     intent.retired.clear();
+    intent.spec.backups = None;
     let mut silent = |_: &[Waiting], _: Duration| {};
     let planned = Planned::new(world, &intent, &mut silent).await;
     let Planning { plan, refused, .. } = &planned.planning;

@@ -63,12 +63,13 @@ pub async fn settle<H: Hosts, I: Infra>(
     }
 }
 
-/// Whether the only problem is that all pods of the cluster DNS run on one node. They do not move by themselves.
+/// Whether the only problem besides backups is that all pods of the cluster DNS run on one node. They do not move by themselves.
 pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bool {
     let assessment = assess(intent, seen);
     let on_one_node =
         matches!(seen.api(), Ok(Some(api)) if matches!(api.dns_on_one_node(), Ok(Some(_))));
-    on_one_node && assessment.problems.len() == 1 && assessment.unseen.is_empty()
+    let problems = assessment.problems.iter().filter(|one| one.on != BACKUPS);
+    on_one_node && problems.count() == 1 && assessment.unseen.is_empty()
 }
 
 /// Unreachable workers that the operator told the conversion to skip.

@@ -180,14 +180,17 @@ impl ClusterFile {
 
     /// The folder for backups and their recipients. `None`: the goal does not need an off-host backup.
     pub fn backups(&self, goal: &Goal) -> Option<Backups> {
-        let (place, directories) = (self.backup.clone(), self.directories.clone());
+        let (named, directories) = (
+            self.conversion_recipients().to_vec(),
+            self.directories.clone(),
+        );
         matches!(goal, Goal::Convert { .. }).then(|| Backups {
             folder: self.backup_folder(),
             recipients: Arc::new(move || {
-                if place.recipients.is_empty() {
+                if named.is_empty() {
                     own_identity(&directories)
                 } else {
-                    Ok(place.recipients.clone())
+                    Ok(named.clone())
                 }
             }),
         })
@@ -212,22 +215,43 @@ impl ClusterFile {
             bundle,
             binary: own_binary()?.hash().to_owned(),
             retired: Known::read(&self.state())?.retired(&self.spec, &goal),
-            own_recipients: self.own_recipients(&goal)?,
+            own_recipients: self.own_recipients()?,
             goal,
             accepted: BTreeSet::from_iter(accepted.iter().cloned()),
             whole: None,
         })
     }
 
-    /// The recipients of this operator's key, if the goal may need them for the schedule of the file. A plan names them, so it creates the key.
-    fn own_recipients(&self, goal: &Goal) -> Result<Vec<String>, Failure> {
-        match &self.spec.backups {
-            Some(file) if file.recipients.is_empty() && *goal == Goal::Converge => {
-                own_identity(&self.directories)
-                    .map_err(|error| Failure::new(Exit::Unexpected, error))
-            }
-            Some(_) | None => Ok(Vec::new()),
+    /// The recipients of backups that the file names.
+    pub fn file_recipients(&self) -> &[String] {
+        self.spec
+            .backups
+            .as_ref()
+            .map_or(&[], |file| &file.recipients)
+    }
+
+    /// The recipients of a conversion's backup. Empty: the operator's own key.
+    pub fn conversion_recipients(&self) -> &[String] {
+        match self.backup.recipients.as_slice() {
+            [] => self.file_recipients(),
+            named => named,
         }
+    }
+
+    /// Whether the file has a backup schedule that leaves the key to Quorate.
+    pub fn schedules_without_recipients(&self) -> bool {
+        self.spec.backups.is_some() && self.file_recipients().is_empty()
+    }
+
+    /// The recipients of this operator's key, if it exists and the schedule of the file may need it.
+    ///
+    /// # Errors
+    /// If the key cannot be read.
+    pub fn own_recipients(&self) -> Result<Vec<String>, Failure> {
+        if !self.schedules_without_recipients() || !self.directories.backup_identity().exists() {
+            return Ok(Vec::new());
+        }
+        own_identity(&self.directories).map_err(|error| Failure::new(Exit::Unexpected, error))
     }
 
     fn no_bundle(&self) -> BundleRef {

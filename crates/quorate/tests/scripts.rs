@@ -13,7 +13,7 @@
 //! | `! fault kill-before WORDS` | what happens at the first effect of the next command that contains these words. Also `kill-during`, `kill-after`, `drop-reply` and `sleep-before` |
 //! | `! wake` | the suspended command continues |
 //! | `! forget` | this machine forgets the control-plane nodes of earlier cluster files |
-//! | `! damage FILE` | changes a file |
+//! | `! damage FILE`, `! delete FILE` | changes or deletes a file |
 //! | `! nothing was done` | checks that the last command only observed the hosts |
 //! | `! remember`, `! unchanged` | checks that the lasting state of the cluster is the same as before |
 //! | `! power-off cp-2` | this and more events are in [`quorate_testkit::events`] |
@@ -359,6 +359,7 @@ async fn happen(lab: &Lab, event: &str) -> String {
             let state = Directories::below(&lab.directory).cluster(&lab.spec().name);
             fs::remove_file(state.masters()).unwrap();
         }
+        ("delete", file) => fs::remove_file(lab.directory.join(file)).unwrap(),
         ("damage", file) => fs::write(lab.directory.join(file), "x").unwrap(),
         ("nothing", "was done") => {
             assert_eq!(lab.shared.effects(), lab.effects_before.get(), "{event}");

@@ -1,7 +1,7 @@
 //! Scheduled backups that are missing or have failed.
 
 use super::Problem;
-use crate::{Intent, Observation};
+use crate::{Intent, Observation, schedule::BackupSchedule};
 
 /// The subject of these problems. They do not affect what runs.
 pub const BACKUPS: &str = "backups";
@@ -10,10 +10,17 @@ pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
     if intent.spec.backups.is_none() && seen.backup_schedule(&intent.spec).is_none() {
         return Vec::new();
     }
+    let differs = |own: &BackupSchedule| {
+        let file = intent.spec.backups.as_ref();
+        file.is_some_and(|file| file.with_recipients(Some(own), &[]).as_ref() != Some(own))
+    };
     let problem = |node| {
         // Hosts that were not observed are reported elsewhere.
         let facts = seen.host(node).ok()?;
         let fault = match facts.backups.get() {
+            Ok(Some(own)) if differs(&own.schedule) => {
+                "the schedule differs from the cluster file".to_owned()
+            }
             Ok(Some(own)) => own.fault(facts.machine.get().ok()?.clock_ms)?,
             Ok(None) => "there is no schedule".to_owned(),
             Err(missing) => missing.to_string(),

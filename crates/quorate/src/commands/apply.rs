@@ -57,6 +57,7 @@ pub async fn run(
         None => {
             let cluster = reach.cluster_file(&arguments.file.file, console)?;
             cluster.say_warnings(console);
+            super::backup::prepare_own_key(&cluster, console)?;
             let accepted = &arguments.accept.accept;
             let intent = wanted(&cluster, Goal::Converge, accepted, reach).await?;
             (cluster, intent)

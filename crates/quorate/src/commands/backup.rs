@@ -90,7 +90,7 @@ impl DirectoryArgument {
 }
 
 /// Who can decrypt a backup.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(super) struct RecipientArgument {
     /// Encrypt for this age recipient, `age1…`. May be repeated. Default: those of the cluster file, or an identity that Quorate creates once on this machine.
     #[arg(long, value_name = "RECIPIENT")]
@@ -109,20 +109,37 @@ impl RecipientArgument {
         if !self.recipient.is_empty() {
             return Ok(self.recipient.clone());
         }
-        if let Some(file) = &cluster.spec.backups
-            && !file.recipients.is_empty()
-        {
-            return Ok(file.recipients.clone());
+        match cluster.file_recipients() {
+            [] => own_key(cluster, console),
+            named => Ok(named.to_vec()),
         }
-        let path = cluster.directories.backup_identity();
-        let is_new = !path.exists();
-        let own = cluster::own_identity(&cluster.directories)
-            .map_err(|error| Failure::new(Exit::Unexpected, error))?;
-        if is_new {
-            console.warn(format!("created the key `{}`. Copy it to another machine: no backup can be opened without it", path.display()));
-        }
-        Ok(own)
     }
+}
+
+/// The recipients of the operator's key. Creates the key if there is none, and warns then.
+pub(super) fn own_key(
+    cluster: &ClusterFile,
+    console: &mut Console,
+) -> Result<Vec<String>, Failure> {
+    let path = cluster.directories.backup_identity();
+    let is_new = !path.exists();
+    let own = cluster::own_identity(&cluster.directories)
+        .map_err(|error| Failure::new(Exit::Unexpected, error))?;
+    if is_new {
+        console.warn(format!(
+            "created the key `{}`. Copy it to another machine: no backup can be opened without it",
+            path.display()
+        ));
+    }
+    Ok(own)
+}
+
+/// Creates the operator's key if the schedule in the cluster file may need it. A plan names the recipients, so this comes before planning.
+pub(super) fn prepare_own_key(cluster: &ClusterFile, console: &mut Console) -> Result<(), Failure> {
+    if cluster.schedules_without_recipients() {
+        own_key(cluster, console)?;
+    }
+    Ok(())
 }
 
 /// Names the operator's key if the plan schedules backups for it.
@@ -143,17 +160,14 @@ pub(super) fn confirm_own_key(
         return Ok(());
     }
     let path = cluster.directories.backup_identity();
-    let is_here = path.exists()
-        && cluster::own_identity(&cluster.directories)
-            .is_ok_and(|own| own == intent.own_recipients);
-    if !is_here {
+    if cluster.own_recipients()? != intent.own_recipients {
         return Err(Failure::usage("the plan encrypts backups for a key that this machine does not have").hint(format!(
             "copy the key from the machine that saved the plan to `{}`, or name your own in `backups.recipients` and plan again",
             path.display()
         )));
     }
     console.warn(format!(
-        "backups are encrypted for the key `{}`. Copy it to another machine: no backup can be opened without it",
+        "backups are encrypted for the key `{}`. Keep a copy on another machine",
         path.display()
     ));
     Ok(())

@@ -96,7 +96,7 @@ pub async fn run(
 pub(super) fn say_where_the_backup_goes(cluster: &ClusterFile, console: &mut Console) {
     let folder = cluster.backup_folder();
     let folder = folder.display();
-    let recipients = &cluster.backup.recipients;
+    let recipients = cluster.conversion_recipients();
     console.say(if recipients.is_empty() {
         let identity = cluster.directories.backup_identity();
         format!(

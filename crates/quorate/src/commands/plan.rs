@@ -76,6 +76,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.say_warnings(console);
+    super::backup::prepare_own_key(&cluster, console)?;
     let intent = wanted(&cluster, Goal::Converge, &arguments.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
     let planned = operation::plan(&intent, &world, console).await?;

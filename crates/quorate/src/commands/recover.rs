@@ -10,9 +10,9 @@ use quorate_plan::{
 
 use super::{
     backup::{
-        DirectoryArgument, RecipientArgument, create,
+        DirectoryArgument, create,
         open::{Encrypted, IdentityArgument},
-        unusable,
+        own_key, unusable,
     },
     restore::all_respond,
     verb,
@@ -71,7 +71,9 @@ pub async fn run(
         None => {
             let mut copies = Vec::new();
             for node in survivors(&intent, &seen, arguments.from.as_ref())? {
-                let recipients = RecipientArgument::default().recipients(&cluster, console)?;
+                // This command opens the copy again, and the keys that the file names may not be at hand.
+                let mut recipients = own_key(&cluster, console)?;
+                recipients.extend_from_slice(cluster.file_recipients());
                 let source = BackupSource::DataDirectory { recipients };
                 let copy = create::get(&world.hosts, node, source, &store, console, reach).await?;
                 let path = store.path(&copy.summary);

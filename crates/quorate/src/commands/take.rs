@@ -84,6 +84,7 @@ pub(super) async fn take(
                 .hint("requests need existing hosts: `provider: { kind: ssh }`"),
         );
     }
+    super::backup::prepare_own_key(&cluster, console)?;
     let intent = wanted(&cluster, goal, &arguments.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
     let planned = operation::plan(&intent, &world, console).await?;

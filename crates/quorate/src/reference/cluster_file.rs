@@ -82,6 +82,7 @@ fn kind(root: &Value, property: &Value) -> &'static str {
     match resolved["type"].as_str() {
         Some("integer") => "number",
         Some("boolean") => "`true` or `false`",
+        Some("array") if resolved["items"]["type"] == "string" => "list of texts",
         Some("array") => "list of hosts",
         Some("object") => "group",
         Some("string") => "text",
