@@ -67,6 +67,19 @@ impl Probe {
         address: Option<SocketAddr>,
         namespace: &str,
     ) -> Result<Self, KubeError> {
+        Self::start_every(PERIOD, kubeconfig, address, namespace).await
+    }
+
+    /// Like [`Self::start`], with another time between two requests of a stream.
+    ///
+    /// # Errors
+    /// Like [`Self::start`].
+    pub async fn start_every(
+        period: Duration,
+        kubeconfig: &Kubeconfig,
+        address: Option<SocketAddr>,
+        namespace: &str,
+    ) -> Result<Self, KubeError> {
         let client = Client::new(kubeconfig, address)?;
         let object =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
@@ -80,6 +93,7 @@ impl Probe {
         let began = Instant::now();
         let stream = Stream {
             began,
+            period,
             stopped,
             seen: seen.clone(),
         };
@@ -211,6 +225,7 @@ fn revision_of(object: &serde_json::Value) -> Option<u64> {
 #[derive(Clone, Debug)]
 struct Stream {
     began: Instant,
+    period: Duration,
     stopped: watch::Receiver<bool>,
     seen: Arc<Mutex<Seen>>,
 }
@@ -220,7 +235,7 @@ impl Stream {
         *self.stopped.borrow()
     }
 
-    /// Starts a request every [`PERIOD`] until the stream is stopped, then waits for the open ones. At most as many are open as start in twice
+    /// Starts a request every period until the stream is stopped, then waits for the open ones. At most as many are open as start in twice
     /// [`REQUEST_MAX`].
     async fn on_schedule<F>(self, request: impl Fn(Self, u64) -> F)
     where
@@ -234,7 +249,7 @@ impl Stream {
             on_their_way.spawn(request(self.clone(), number));
             while on_their_way.try_join_next().is_some() {}
             // If the machine was too busy to keep the schedule, the stream does not catch up: that would add even more load.
-            next = (next + PERIOD).max(Instant::now());
+            next = (next + self.period).max(Instant::now());
             tokio::time::sleep_until(next).await;
         }
         while on_their_way.join_next().await.is_some() {}

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path, time::Duration};
 use anyhow::{Context, Result};
 use quorate_drill::{
     history::{self, Outcome},
-    probe::Probe,
+    probe::{PERIOD, Probe},
     timeline::Summary,
 };
 use quorate_kube::Kubeconfig;
@@ -61,13 +61,31 @@ impl Load {
         address: Option<SocketAddr>,
         namespace: &'static str,
     ) -> Result<Self> {
+        Self::start_every(PERIOD, kubeconfig, address, namespace)
+    }
+
+    /// Like [`Self::start_at`], as one of two loads that together make as many requests as one. Two full ones and six hosts saturate two cores.
+    pub fn start_half(
+        kubeconfig: &Path,
+        address: Option<SocketAddr>,
+        namespace: &'static str,
+    ) -> Result<Self> {
+        Self::start_every(2 * PERIOD, kubeconfig, address, namespace)
+    }
+
+    fn start_every(
+        period: Duration,
+        kubeconfig: &Path,
+        address: Option<SocketAddr>,
+        namespace: &'static str,
+    ) -> Result<Self> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()?;
         let kubeconfig = Kubeconfig::load(kubeconfig)?;
         let probe = runtime
-            .block_on(Probe::start(&kubeconfig, address, namespace))
+            .block_on(Probe::start_every(period, &kubeconfig, address, namespace))
             .context("the load could not begin")?;
         Ok(Self {
             runtime,
