@@ -53,9 +53,9 @@ pub(crate) fn open(root: &Path, path: &Path) -> io::Result<File> {
         }
         // If another process replaces the file by a link meanwhile, the link is not followed.
         if left.is_empty() {
-            let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+            let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
             let file = openat(at, name.as_os_str(), flags, Mode::empty())?;
-            return durable::regular(file.into());
+            return durable::regular(&file.into());
         }
         let next = openat(
             at,

@@ -1,13 +1,16 @@
 //! Reads and writes files on a host, with errors that contain the path. [`quorate_base::file`] writes them atomically.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Read},
-    os::unix::fs::{FileTypeExt as _, OpenOptionsExt, PermissionsExt},
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{FileTypeExt as _, PermissionsExt},
+    },
     path::{Path, PathBuf},
 };
 
-use nix::libc::{ENXIO, O_NONBLOCK};
+use nix::{fcntl::OFlag, sys::stat::Mode};
 use quorate_base::file;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -96,28 +99,28 @@ pub(crate) fn private_folder(path: &Path) -> Result<(), FileError> {
         .map_err(FileError::new("make the folder", path))
 }
 
-/// Opens a regular file for reading, without blocking: opening a pipe would wait until another process writes into it.
+/// Opens a regular file for reading. Nothing else is opened: a pipe would block, and opening a device can trigger it, such as a watchdog.
+///
+/// Links are followed, because the programs that use root's files follow them too: `/etc/resolv.conf` and the kubelet's certificate are links. Files
+/// that a pod controls are opened by [`crate::beneath::open`] instead.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
-    let opened = OpenOptions::new()
-        .read(true)
-        .custom_flags(O_NONBLOCK)
-        .open(path);
-    match opened {
-        // The kernel returns this error for a socket.
-        Err(err) if err.raw_os_error() == Some(ENXIO) => Err(no_file("a socket")),
-        result => regular(result?),
-    }
+    let handle = nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?;
+    regular(&handle.into())
 }
 
-/// Returns the opened file if it is a regular one.
-pub(crate) fn regular(file: File) -> io::Result<File> {
-    let kind = file.metadata()?.file_type();
+/// Opens the file behind a descriptor of `O_PATH` for reading, if it is a regular one. Replacing the file meanwhile has no effect.
+pub(crate) fn regular(handle: &File) -> io::Result<File> {
+    let kind = handle.metadata()?.file_type();
     if kind.is_file() {
-        Ok(file)
+        File::open(format!("/proc/self/fd/{}", handle.as_raw_fd()))
     } else if kind.is_dir() {
         Err(no_file("a folder"))
     } else if kind.is_fifo() {
         Err(no_file("a pipe"))
+    } else if kind.is_socket() {
+        Err(no_file("a socket"))
+    } else if kind.is_symlink() {
+        Err(no_file("a link"))
     } else {
         Err(no_file("a device"))
     }
@@ -229,5 +232,18 @@ mod tests {
                 "{err}"
             );
         }
+    }
+
+    #[test]
+    fn a_link_is_only_followed_to_a_regular_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let place = |name: &str| dir.path().join(name);
+        fs::write(place("file"), "text").unwrap();
+        std::os::unix::fs::symlink("file", place("to-file")).unwrap();
+        assert_eq!(read_text(&place("to-file")).unwrap().unwrap(), "text");
+        // Without a terminal, opening this device would fail with another error.
+        std::os::unix::fs::symlink("/dev/tty", place("to-device")).unwrap();
+        let err = shown::chain(&read(&place("to-device")).unwrap_err());
+        assert!(err.contains("it is a device, not a file"), "{err}");
     }
 }

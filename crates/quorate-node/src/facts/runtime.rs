@@ -124,7 +124,7 @@ pub(crate) fn packages(
     names: &[&str],
 ) -> Result<BTreeMap<String, Package>, FileError> {
     let path = paths.at(DPKG_STATUS);
-    let file = match fs::File::open(&path) {
+    let file = match durable::open(&path) {
         Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         result => result.map_err(FileError::new("read", &path))?,
     };

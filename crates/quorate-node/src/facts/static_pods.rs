@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::File,
     io::{Read as _, Seek as _, SeekFrom},
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
@@ -193,7 +192,7 @@ fn last_log(paths: &Paths, name: &str) -> Option<String> {
     if at < manifest || age > LOG_AGE_MAX {
         return None;
     }
-    let mut file = File::open(path).ok()?;
+    let mut file = crate::durable::open(&path).ok()?;
     let length = file.metadata().ok()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_BYTES_MAX)))
         .ok()?;
@@ -360,7 +359,7 @@ mod tests {
         machine.write("/etc/kubernetes/manifests/kube-scheduler.yaml", "");
         let earlier = SystemTime::now() - Duration::from_secs(60);
         let set = |path: &str, at: SystemTime| {
-            let file = File::options()
+            let file = std::fs::File::options()
                 .write(true)
                 .open(machine.paths.at(path))
                 .unwrap();
