@@ -1,6 +1,5 @@
 //! The model allows the journals of simulated runs, and rejects journals that no run could have written.
 
-#[path = "conformance/of_runs.rs"]
 mod of_runs;
 
 use quorate_plan::{

@@ -279,8 +279,6 @@ fn a_kubelet_that_swap_keeps_from_starting() {
     );
 }
 
-mod golden;
-
 fn quorate_golden(text: &str, name: &str) {
-    golden::check(&format!("status/{name}.txt"), text);
+    crate::golden::check(&format!("status/{name}.txt"), text);
 }

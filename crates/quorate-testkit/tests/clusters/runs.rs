@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-#[path = "runs/founding.rs"]
 mod founding;
-#[path = "runs/waiting.rs"]
 mod waiting;
 
 use quorate_exec::{StopSignal, run};

@@ -9,7 +9,7 @@ use quorate_testkit::{
     walk::{founded_by, take, turns},
 };
 
-use crate::{Situation, grown, killed_at_every_effect, same, well};
+use super::{Situation, grown, killed_at_every_effect, same, well};
 
 /// Existing hosts in the middle of their bootstrap, in which these have started.
 fn founding(name: &'static str, started: &[&str]) -> Situation {

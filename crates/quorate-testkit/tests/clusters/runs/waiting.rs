@@ -12,7 +12,7 @@ use quorate_testkit::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::one_to_three;
+use super::one_to_three;
 
 #[tokio::test(start_paused = true)]
 async fn a_difference_in_a_manifest_is_refused_at_once() {

@@ -1,6 +1,6 @@
 //! Plans as text, and the property on which everything depends: after any prefix of a plan, planning again returns exactly the rest.
 
-mod golden;
+use crate::golden;
 
 use std::collections::BTreeSet;
 

@@ -1,0 +1,20 @@
+//! Plans and complete runs on the simulated cluster. They share one program, because each program compiles the runner again, optimised.
+
+mod assessing;
+mod carried;
+mod conformance;
+mod convert;
+mod endpoint;
+mod existing;
+mod golden;
+mod large;
+mod nlb;
+mod plans;
+mod preflight;
+mod reboot;
+mod remove_worker;
+mod renewing;
+mod restore;
+mod rules;
+mod runs;
+mod upgrade;
