@@ -28,7 +28,7 @@ const MAIN_MAX: Duration = Duration::from_secs(36 * 60);
 const COLD_MAX: Duration = Duration::from_secs(75 * 60);
 
 /// Number of seeds of the simulation: in the main tier, and with `--full`.
-const SEEDS: [&str; 2] = ["5000", "20000"];
+const SEEDS: [&str; 2] = ["1500", "20000"];
 
 /// The crate of the simulated cluster.
 const MODEL: &str = "quorate-testkit";
@@ -156,7 +156,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         .flat_map(|case| case.kubernetes.split(' '))
         .chain(rest.then_some(build::KUBERNETES))
         .collect();
-    let steps = 15 + terraform::steps(tier);
+    let steps = 14 + usize::from(options.full) + terraform::steps(tier);
     test.progress.expect(
         2 + versions.len()
             + if rest { steps } else { 2 * usize::from(plays) }

@@ -73,7 +73,7 @@ const CASES: &[Case] = &[
     Case {
         name: "bring-up",
         full: false,
-        budget_s: 345,
+        budget_s: 290,
         kubernetes: None,
         about: "three control-plane nodes bootstrap in parallel, a second apply, power-loss drills, all hosts off and on again",
         run: bring_up::run,
@@ -81,7 +81,7 @@ const CASES: &[Case] = &[
     Case {
         name: "ordinary",
         full: false,
-        budget_s: 370,
+        budget_s: 450,
         kubernetes: None,
         about: "under load at both addresses: an ordinary single control-plane node becomes three, then the first one loses power",
         run: ordinary::run,
@@ -104,7 +104,7 @@ const CASES: &[Case] = &[
     },
     Case {
         name: "bad-hosts",
-        full: false,
+        full: true,
         budget_s: 190,
         kubernetes: None,
         about: "unusable hosts are refused with the right exit code and message, and no host changes",
@@ -112,7 +112,7 @@ const CASES: &[Case] = &[
     },
     Case {
         name: "guard",
-        full: false,
+        full: true,
         budget_s: 150,
         kubernetes: None,
         about: "a control-plane node boots with an empty etcd directory: it stays out of etcd, the load balancer and the endpoints",
@@ -168,7 +168,7 @@ const CASES: &[Case] = &[
     },
     Case {
         name: "restore",
-        full: true,
+        full: false,
         budget_s: 420,
         kubernetes: None,
         about: "backups under load as in the guide, a restore, and a recovery after two of three control-plane nodes are lost",

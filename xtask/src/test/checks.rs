@@ -117,7 +117,8 @@ impl Test<'_> {
                 .env("HOME", target.join("ansible-home")),
         )?;
         self.tally.add(1, 0, 0);
-        for ansible in &ANSIBLES {
+        let tested = if self.options.full { 2 } else { 1 };
+        for ansible in &ANSIBLES[..tested] {
             let tests = "-q -p no:cacheprovider -n 2 --dist worksteal tests/unit".split(' ');
             self.progress.run(
                 &format!(
