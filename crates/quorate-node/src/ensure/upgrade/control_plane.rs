@@ -14,7 +14,7 @@ use quorate_plan::{
 };
 use tokio::net::TcpStream;
 
-use super::{HEALTHY_WITHIN, Staged, merge, previous::Previous, supersedes};
+use super::{HEALTHY_WITHIN, Staged, images::get_images, merge, previous::Previous, supersedes};
 use crate::{
     clients, containers,
     durable::{self, FileError},
@@ -36,7 +36,7 @@ impl Act for state::ControlPlaneUpgraded {
         let paths = work.paths;
         let staged = Staged::read(paths)?;
         // Days may have passed since they were staged.
-        super::staged::get_images(work, &staged).await?;
+        get_images(work, &staged).await?;
         let (mut old, mut new) = (Manifests::new(), Manifests::new());
         for name in FILES {
             new.insert(name, upgraded(&staged, name, &paths.manifest(name))?);

@@ -5,6 +5,7 @@ mod addons;
 mod checks;
 mod configuration;
 mod control_plane;
+mod images;
 mod kubelet;
 mod merge;
 mod previous;

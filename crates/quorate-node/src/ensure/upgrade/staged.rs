@@ -1,28 +1,25 @@
 //! Brings the images and packages of a new version to this host, and checks them against its settings. Nothing that runs is changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_plan::{
-    Permit, Refusal,
-    image::{Image, canonical},
-    observation::UpgradeRecord,
-    rehearsal::FILES,
-    state,
+    Permit, Refusal, image::Image, observation::UpgradeRecord, rehearsal::FILES, state,
     version::Version,
 };
 
 use super::{
     Staged,
     checks::{self, Findings},
-    configuration, folder, kubelet, merge, new_program,
+    configuration, folder,
+    images::get_images,
+    kubelet, merge, new_program,
 };
 use crate::{
     durable,
-    ensure::{Act, TOOL_WITHIN, Work, components, images, node_api, packages},
+    ensure::{Act, Work, components, node_api, packages},
     error::ActionError,
-    facts::{self, CONTAINERD, Installed, maintenance::UPGRADE},
+    facts::{CONTAINERD, Installed, maintenance::UPGRADE},
     kubeadm::Kubeadm,
-    pull, shown,
 };
 
 impl Act for state::UpgradeStaged {
@@ -165,31 +162,6 @@ async fn wanted_images(
             .map(|image| ("pause".to_owned(), image.clone())),
     );
     Ok(images)
-}
-
-pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), ActionError> {
-    let bundle = &work.claim.intent.bundle;
-    let (bundled, others): (BTreeSet<String>, BTreeSet<String>) = staged
-        .images
-        .values()
-        .cloned()
-        .partition(|image| bundle.images.values().any(|own| own == image));
-    images::of_bundle(work, &bundle.id, &bundled).await?;
-    let others: BTreeSet<String> = others.iter().map(|image| canonical(image)).collect();
-    let present = facts::list_images(work.tools, false, TOOL_WITHIN).await?;
-    let missing: Vec<&str> = others.difference(&present).map(String::as_str).collect();
-    for (pulled, image) in missing.iter().enumerate() {
-        work.progress.say(format!("pulling {image}"));
-        pull::pull(&work.paths.at(CONTAINERD), image).await.map_err(|status| ActionError::unexpected(
-            format!("the images {}", missing[pulled..].join(", ")),
-            shown::line(status.message()),
-            "let containerd reach their registry, or import them with `ctr --namespace k8s.io images import`",
-        ))?;
-    }
-    for image in &others {
-        images::pin(work, image).await?;
-    }
-    Ok(())
 }
 
 /// The manifests that this kubeadm renders for this node.
