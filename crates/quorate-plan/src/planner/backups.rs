@@ -1,6 +1,6 @@
 //! Schedules backups on the control-plane nodes. The schedule is stored on them, and new nodes inherit it.
 
-use super::{Draft, preflight};
+use super::{draft::Draft, preflight};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning,
     schedule::BackupSchedule,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Draft, preflight};
+use super::{draft::Draft, preflight};
 use crate::{
     Intent, NodeName, Observation, Planning,
     state::{self, HostState},

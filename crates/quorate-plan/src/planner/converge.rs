@@ -1,26 +1,28 @@
 //! Makes the cluster match its file: first the bootstrap, later everything that is missing.
 
+mod alarms;
 mod cluster_dns;
+mod emptied;
 mod endpoint;
+mod exchange;
 mod founding;
 mod hosts;
 mod images;
+mod leaving;
 mod renewing;
 mod sharing;
-pub(super) mod situation;
 mod target;
 
 use std::collections::BTreeSet;
 
-use super::{Draft, backups, preflight};
+use super::{backups, draft::Draft, preflight, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
     change::Change,
     kubeadm::{ClusterSettings, Peer},
-    observation::{Founding, Power},
-    plan::Waiting,
+    observation::Founding,
     quorum::Quorum,
-    seen::{Missing, Seen},
+    seen::Missing,
     spec::Cni,
     state::{self, HostState, InfraState, PodNetwork},
     step::{Ensure, Handover, Place, Reason, Step},
@@ -35,17 +37,14 @@ pub(super) fn plan(intent: &Intent, seen: &Observation) -> Planning {
     if !draft.refused.is_empty() {
         return draft.finish();
     }
-    if let Some(planning) = stopped_machines(intent, seen) {
+    if let Some(planning) = preflight::stopped_machines(intent, seen) {
         return planning;
     }
     for refusal in preflight::refusals(intent, seen) {
         draft.refuse(refusal);
     }
-    if intent.bundle.kubernetes != intent.spec.kubernetes {
-        draft.refuse(Refusal::BundleVersion {
-            bundle: intent.bundle.kubernetes.clone(),
-            wanted: intent.spec.kubernetes.clone(),
-        });
+    if let Err(refusal) = preflight::fitting_bundle(intent) {
+        draft.refuse(refusal);
     }
     if let Err(refusal) =
         Convergence::of(intent, seen).and_then(|convergence| convergence.draft(&mut draft))
@@ -55,45 +54,6 @@ pub(super) fn plan(intent: &Intent, seen: &Observation) -> Planning {
     // Hosts are prepared in parallel, and control-plane nodes depend on each other. So nothing starts if one of them is unsuitable or was not
     // observed.
     draft.finish()
-}
-
-/// Starts the machines that exist and do not run. This comes before the other checks, because the data on such machines cannot be observed.
-pub(super) fn stopped_machines(intent: &Intent, seen: &Observation) -> Option<Planning> {
-    let off = |node: &NodeName| match seen.infra.get(node) {
-        Some(Seen::Known { value, .. }) => value.power == Power::Off,
-        Some(Seen::Unknown(_)) | None => false,
-    };
-    let stopped: Vec<_> = intent
-        .spec
-        .machines()
-        .filter(|(node, ..)| off(node))
-        .collect();
-    if stopped.is_empty() {
-        return None;
-    }
-    let mut draft = Draft::default();
-    let mut waiting = Vec::new();
-    let mut steps = Vec::new();
-    for (node, machine, _) in stopped {
-        steps.push(Step {
-            on: Place::Operator,
-            ensure: Ensure::Infra(InfraState::Machine {
-                node: node.clone(),
-                address: machine.address,
-            }),
-            handover: None,
-            because: Reason::Wanted,
-        });
-        let what = format!("{node} to run; Quorate plans the rest after that");
-        waiting.push(Waiting {
-            on: Place::Host(node.clone()),
-            what,
-        });
-    }
-    draft.stage(seen, "Start the machines", None, steps);
-    let mut planning = draft.finish();
-    planning.waiting = waiting;
-    Some(planning)
 }
 
 /// Everything that the plan depends on.
@@ -267,7 +227,7 @@ impl<'a> Convergence<'a> {
         self.inherit_backups(draft, self.spec.control_plane.keys());
         self.workers(draft, &first);
         self.renew(draft);
-        super::upgrade::clean_up(self.seen, self.spec, draft);
+        renewing::clean_up(self.seen, self.spec, draft);
         self.spread_dns(draft, &first);
         Ok(())
     }

@@ -14,11 +14,7 @@ pub(super) mod obstacles;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    Draft,
-    converge::{self, Convergence, situation},
-    preflight, records,
-};
+use super::{converge::Convergence, draft::Draft, preflight, records, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     adopted::Adopted,
@@ -39,7 +35,7 @@ pub(super) fn plan(intent: &Intent, seen: &Observation, pause_after: Option<Land
     if !draft.refused.is_empty() {
         return draft.finish();
     }
-    if let Some(planning) = converge::stopped_machines(intent, seen) {
+    if let Some(planning) = preflight::stopped_machines(intent, seen) {
         return planning;
     }
     let away = workers_away(intent, seen);

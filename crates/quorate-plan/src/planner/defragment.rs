@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Draft,
     converge::Convergence,
+    draft::Draft,
     maintain::interrupted,
     preflight,
     rolling::{Roll, Visit, asked, votes},

@@ -6,8 +6,8 @@ use std::{
 };
 
 use super::{
-    Draft,
     converge::Convergence,
+    draft::Draft,
     preflight,
     rolling::{Roll, Visit, groups, votes},
 };

@@ -4,17 +4,17 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use super::{
-    Draft,
     convert::{Foreign, census},
+    draft::Draft,
+    old_address_rule::{hosts, on},
     preflight,
 };
 use crate::{
-    Intent, NodeName, Observation, Planning, Refusal,
+    Intent, Observation, Planning, Refusal,
     kubeadm::Peer,
     observation::{Caller, HostFacts, OldAddress, OldAddressRule},
     seen::Missing,
-    spec::{BalancerSpec, Role},
-    state::{self, HostState},
+    spec::BalancerSpec,
     step::Reason,
 };
 
@@ -239,55 +239,4 @@ fn inside(foreign: &Foreign<'_>, draft: &mut Draft) -> Result<BTreeSet<String>, 
         }
     }
     Ok(inside)
-}
-
-fn hosts(intent: &Intent) -> BTreeSet<String> {
-    let machines = intent.spec.machines();
-    machines
-        .map(|(_, machine, _)| machine.address.to_string())
-        .collect()
-}
-
-/// Allows hosts that were added to the file since, before they join the cluster. Connections of their pods through the `kubernetes` Service reach
-/// each control-plane node at its own address. With N control-plane nodes, one in N of these connections would be refused.
-pub(super) fn follow(intent: &Intent, seen: &Observation, draft: &mut Draft) {
-    let mut steps = Vec::new();
-    for (node, _, role) in intent.spec.machines() {
-        let Role::ControlPlane = role else { continue };
-        // Another check reports hosts that were not observed.
-        let Ok(facts) = seen.host(node) else { continue };
-        let now = match facts.old_address.get() {
-            Ok(Some(now)) => now,
-            Ok(None) => continue,
-            Err(missing) => {
-                draft.refuse(missing.into());
-                continue;
-            }
-        };
-        let more = hosts(intent);
-        if !more.is_subset(&now.rule.inside) {
-            let mut rule = now.rule.clone();
-            rule.inside.extend(more);
-            steps.push(on(intent, node, Some(rule), Reason::Prerequisite));
-        }
-    }
-    let title = "Allow new hosts at the old address";
-    draft.stage(seen, title, None, steps);
-}
-
-fn on(
-    intent: &Intent,
-    node: &NodeName,
-    rule: Option<OldAddressRule>,
-    because: Reason,
-) -> crate::step::Step {
-    let peer = intent
-        .spec
-        .peer(node)
-        .expect("a control-plane node of the cluster file");
-    crate::step::Step::on_host(
-        node,
-        HostState::OldAddress(state::OldAddress { node: peer, rule }),
-        because,
-    )
 }

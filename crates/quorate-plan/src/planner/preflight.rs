@@ -1,13 +1,16 @@
 //! Requirements that a host must meet before the cluster is changed. They are checked for all hosts before the first step, so that missing memory on
 //! the third control-plane node is known before the second one is changed.
 
-use super::converge::situation;
+use super::{draft::Draft, situation};
 use crate::{
-    Goal, Intent, NodeName, Observation, Refusal,
+    Goal, Intent, NodeName, Observation, Planning, Refusal,
     observation::{Cgroup, HostFacts, Machine, Power, Unit},
+    plan::Waiting,
     ports,
-    seen::Missing,
+    seen::{Missing, Seen},
     spec::Role,
+    state::InfraState,
+    step::{Ensure, Place, Reason, Step},
 };
 
 /// Number of processors that kubeadm requires for a control-plane node.
@@ -342,6 +345,59 @@ fn clocks(intent: &Intent, seen: &Observation, found: &mut Vec<Refusal>) {
             });
         }
     }
+}
+
+/// The bundle must have the version of the file.
+///
+/// # Errors
+/// [`Refusal::BundleVersion`].
+pub(super) fn fitting_bundle(intent: &Intent) -> Result<(), Refusal> {
+    if intent.bundle.kubernetes == intent.spec.kubernetes {
+        return Ok(());
+    }
+    Err(Refusal::BundleVersion {
+        bundle: intent.bundle.kubernetes.clone(),
+        wanted: intent.spec.kubernetes.clone(),
+    })
+}
+
+/// Starts the machines that exist and do not run. This comes before the other checks, because the data on such machines cannot be observed.
+pub(super) fn stopped_machines(intent: &Intent, seen: &Observation) -> Option<Planning> {
+    let off = |node: &NodeName| match seen.infra.get(node) {
+        Some(Seen::Known { value, .. }) => value.power == Power::Off,
+        Some(Seen::Unknown(_)) | None => false,
+    };
+    let stopped: Vec<_> = intent
+        .spec
+        .machines()
+        .filter(|(node, ..)| off(node))
+        .collect();
+    if stopped.is_empty() {
+        return None;
+    }
+    let mut draft = Draft::default();
+    let mut waiting = Vec::new();
+    let mut steps = Vec::new();
+    for (node, machine, _) in stopped {
+        steps.push(Step {
+            on: Place::Operator,
+            ensure: Ensure::Infra(InfraState::Machine {
+                node: node.clone(),
+                address: machine.address,
+            }),
+            handover: None,
+            because: Reason::Wanted,
+        });
+        let what = format!("{node} to run; Quorate plans the rest after that");
+        waiting.push(Waiting {
+            on: Place::Host(node.clone()),
+            what,
+        });
+    }
+    draft.stage(seen, "Start the machines", None, steps);
+    let mut planning = draft.finish();
+    planning.waiting = waiting;
+    Some(planning)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Draft, converge::Convergence, leaving::Leaver, remove_worker};
+use super::{converge::Convergence, draft::Draft, leaver::Leaver, remove_worker};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     health::member_of,

@@ -1,6 +1,6 @@
 //! Removes a worker. Its Node object goes last: once it is deleted, other nodes take over its pods and their volumes.
 
-use super::{Draft, converge::Convergence, leaving::carries_mark, rolling::asked};
+use super::{converge::Convergence, draft::Draft, leaver::carries_mark, rolling::asked};
 use crate::{
     Ensure, InfraState, NodeName, Observation, Place, Reason, Refusal, Step, guard,
     kubeadm::Peer,

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Draft,
-    converge::{Convergence, situation},
-    leaving::{Leaver, carries_mark, carries_member},
+    converge::Convergence,
+    draft::Draft,
+    leaver::{Leaver, carries_mark, carries_member},
     remove::odd_end,
+    situation,
 };
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Draft,
-    converge::{Convergence, situation},
-    leaving::{Leaver, carries_mark, carries_member},
+    converge::Convergence,
+    draft::Draft,
+    leaver::{Leaver, carries_mark, carries_member},
     preflight,
     remove::{odd_end, putting_in_place},
+    situation,
 };
 use crate::{
-    Intent, MemberId, NodeName, Observation, Planning, Refusal, health::member_of,
-    observation::Power, seen::Seen, step::Reason,
+    Intent, MemberId, NodeName, Observation, Planning, Refusal, Spec, health::member_of,
+    observation::Power, seen::Seen, step::Reason, version::Version,
 };
 
 /// `with` joins, then `node` is removed. If `node` is already dead, it is removed first.
@@ -59,7 +60,7 @@ fn draft_exchange(
     for refusal in preflight::refusals_of(intent, seen, |host| host == with) {
         draft.refuse(refusal);
     }
-    fitting_bundle(intent)?;
+    preflight::fitting_bundle(intent)?;
     let quorum = convergence.quorum()?;
     let first = convergence.remover(&[node.clone(), with.clone()].into())?;
     situation::one_authority(seen, &first, [with], [])?;
@@ -121,11 +122,11 @@ fn draft_in_place(
     };
     let only: BTreeSet<NodeName> = [node.clone()].into();
     let mut convergence = Convergence::of_running(intent, seen, only, Reason::Replaced)?;
-    super::upgrade::others_run_the_version(seen, &intent.spec, node)?;
+    others_run_the_version(seen, &intent.spec, node)?;
     if is_held(intent, seen, node, draft) {
         return Ok(());
     }
-    fitting_bundle(intent)?;
+    preflight::fitting_bundle(intent)?;
     let quorum = convergence.quorum()?;
     let first = convergence.remover(&[node.clone()].into())?;
     let now = member_of(intent, &quorum, node);
@@ -222,14 +223,33 @@ fn starts(convergence: &Convergence<'_>, draft: &mut Draft, node: &NodeName) -> 
     off
 }
 
-/// # Errors
-/// [`Refusal::BundleVersion`].
-pub(super) fn fitting_bundle(intent: &Intent) -> Result<(), Refusal> {
-    if intent.bundle.kubernetes == intent.spec.kubernetes {
-        return Ok(());
+/// A reinstalled node is only compared with the others after its member is gone. While versions are mixed, one of them must have that of the file.
+fn others_run_the_version(seen: &Observation, spec: &Spec, node: &NodeName) -> Result<(), Refusal> {
+    let others = spec.control_plane.keys().filter(|other| *other != node);
+    let running: BTreeSet<Version> = others
+        .filter_map(|other| {
+            Version::of_image(
+                &seen
+                    .host(other)
+                    .ok()?
+                    .manifests
+                    .get()
+                    .ok()?
+                    .get("kube-apiserver")?
+                    .image,
+            )
+        })
+        .collect();
+    let is_running =
+        Version::parse(&spec.kubernetes).is_some_and(|wanted| running.contains(&wanted));
+    match running.last() {
+        Some(newest) if seen.upgrading_to(spec).is_some() && !is_running => {
+            Err(Refusal::Unchangeable {
+                what: "kubernetesVersion".into(),
+                is: newest.to_string(),
+                wanted: format!("{}: name {newest} to replace {node}", spec.kubernetes),
+            })
+        }
+        Some(_) | None => Ok(()),
     }
-    Err(Refusal::BundleVersion {
-        bundle: intent.bundle.kubernetes.clone(),
-        wanted: intent.spec.kubernetes.clone(),
-    })
 }

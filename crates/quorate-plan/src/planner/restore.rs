@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Draft, backups,
-    converge::{Convergence, situation},
-    leaving::{Leaver, carries_mark},
-    preflight,
+    backups,
+    converge::Convergence,
+    draft::Draft,
+    leaver::{Leaver, carries_mark},
+    preflight, situation,
 };
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,

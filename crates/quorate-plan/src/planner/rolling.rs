@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use super::{Draft, converge::Convergence, leaving::Leaver};
+use super::{converge::Convergence, draft::Draft, leaver::Leaver};
 use crate::{
     NodeName, Refusal, Spec,
     change::Change,

@@ -5,8 +5,8 @@
 //! sharing an address, unless the name of the original endpoint resolves to it.
 
 use super::{
-    Draft,
     convert::{Foreign, endpoint, lead_proxies},
+    draft::Draft,
     preflight,
 };
 use crate::{

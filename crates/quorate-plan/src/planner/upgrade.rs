@@ -4,17 +4,16 @@
 use std::{collections::BTreeSet, num::NonZeroUsize};
 
 use super::{
-    Draft,
-    converge::{Convergence, situation},
+    converge::Convergence,
+    draft::Draft,
     preflight,
-    replace::fitting_bundle,
     rolling::{Roll, Visit, asked, groups, votes},
+    situation,
 };
 use crate::{
-    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal, Spec, Step,
+    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal,
     observation::{StaticPod, UpgradePart},
     state,
-    step::Reason,
     version::Version,
 };
 
@@ -63,7 +62,7 @@ fn draft_upgrade(
     parallel: NonZeroUsize,
     draft: &mut Draft,
 ) -> Result<(), Refusal> {
-    fitting_bundle(intent)?;
+    preflight::fitting_bundle(intent)?;
     let spec = &intent.spec;
     let nodes = || spec.control_plane.keys().chain(spec.workers.keys());
     nodes().try_for_each(|node| seen.host(node)?.upgrade().map(drop))?;
@@ -190,59 +189,6 @@ fn draft_upgrade(
             .collect(),
     );
     Ok(())
-}
-
-/// Deletes what an abandoned upgrade has staged, so that the next one checks everything again.
-pub(super) fn clean_up(seen: &Observation, spec: &Spec, draft: &mut Draft) {
-    let is_staged = |node: &&NodeName| {
-        matches!(
-            seen.host(node).and_then(|facts| facts.upgrade()),
-            Ok(Some(_))
-        )
-    };
-    let staged = spec
-        .control_plane
-        .keys()
-        .chain(spec.workers.keys())
-        .filter(is_staged);
-    let steps = staged
-        .map(|node| Step::on_host(node, state::UpgradeFinished {}.into(), Reason::LeftBehind));
-    draft.add("Clean up after an upgrade", None, steps.collect());
-}
-
-/// A reinstalled node is only compared with the others after its member is gone. While versions are mixed, one of them must have that of the file.
-pub(super) fn others_run_the_version(
-    seen: &Observation,
-    spec: &Spec,
-    node: &NodeName,
-) -> Result<(), Refusal> {
-    let others = spec.control_plane.keys().filter(|other| *other != node);
-    let running: BTreeSet<Version> = others
-        .filter_map(|other| {
-            Version::of_image(
-                &seen
-                    .host(other)
-                    .ok()?
-                    .manifests
-                    .get()
-                    .ok()?
-                    .get("kube-apiserver")?
-                    .image,
-            )
-        })
-        .collect();
-    let is_running =
-        Version::parse(&spec.kubernetes).is_some_and(|wanted| running.contains(&wanted));
-    match running.last() {
-        Some(newest) if seen.upgrading_to(spec).is_some() && !is_running => {
-            Err(Refusal::Unchangeable {
-                what: "kubernetesVersion".into(),
-                is: newest.to_string(),
-                wanted: format!("{}: name {newest} to replace {node}", spec.kubernetes),
-            })
-        }
-        Some(_) | None => Ok(()),
-    }
 }
 
 fn block(draft: &mut Draft, node: &NodeName, reason: String) {

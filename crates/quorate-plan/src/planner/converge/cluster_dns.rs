@@ -3,7 +3,7 @@
 use super::Convergence;
 use crate::{
     NodeName,
-    planner::Draft,
+    planner::draft::Draft,
     state::{self, HostState},
     step::Reason,
 };

@@ -6,7 +6,7 @@ use super::Convergence;
 use crate::{
     NodeName, Refusal, Spec,
     observation::{EndpointAnswer, EndpointSight},
-    planner::Draft,
+    planner::draft::Draft,
     state::HostState,
     state::Status,
     step::{Ensure, Place, Step},

@@ -14,7 +14,7 @@ use crate::{
     guard::{permit, restartable},
     kubeadm::Peer,
     observation::Founding,
-    planner::{Draft, leaving::Leaver},
+    planner::{draft::Draft, leaver::Leaver},
     quorum::{Quorum, needed},
     seen::Missing,
     state::{self, HostState},

@@ -5,12 +5,12 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use super::{Convergence, situation};
+use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
     kubeadm::RuntimeSettings,
     observation::HostMark,
-    planner::{Draft, old_address, preflight},
+    planner::{draft::Draft, old_address_rule, preflight, situation},
     ports,
     spec::Role,
     state::{self, HostState},
@@ -87,7 +87,7 @@ impl Convergence<'_> {
         });
         draft.stage(self.seen, "Prepare the hosts", None, new);
         draft.stage(self.seen, "Prepare the existing nodes", None, existing);
-        old_address::follow(self.intent, self.seen, draft);
+        old_address_rule::follow(self.intent, self.seen, draft);
     }
 
     /// Refuses to point a name that running nodes use to an address that does not serve them. The line is not postponed either: no node has tried that

@@ -9,7 +9,7 @@ use super::Convergence;
 use crate::{
     Goal, NodeName,
     image::canonical,
-    planner::Draft,
+    planner::draft::Draft,
     rehearsal::FILES,
     seen::Missing,
     spec::{Cni, Role},

@@ -3,9 +3,9 @@
 
 use super::Convergence;
 use crate::{
-    NodeName,
+    NodeName, Observation, Spec,
     change::Change,
-    planner::Draft,
+    planner::draft::Draft,
     state::Status,
     state::{self, HostState},
     step::{Reason, Step},
@@ -78,4 +78,22 @@ impl Convergence<'_> {
     fn renewal(&self, node: &NodeName) -> Step {
         self.host(node, self.installed().into(), Reason::Outdated)
     }
+}
+
+/// Deletes what an abandoned upgrade has staged, so that the next one checks everything again.
+pub(super) fn clean_up(seen: &Observation, spec: &Spec, draft: &mut Draft) {
+    let is_staged = |node: &&NodeName| {
+        matches!(
+            seen.host(node).and_then(|facts| facts.upgrade()),
+            Ok(Some(_))
+        )
+    };
+    let staged = spec
+        .control_plane
+        .keys()
+        .chain(spec.workers.keys())
+        .filter(is_staged);
+    let steps = staged
+        .map(|node| Step::on_host(node, state::UpgradeFinished {}.into(), Reason::LeftBehind));
+    draft.add("Clean up after an upgrade", None, steps.collect());
 }

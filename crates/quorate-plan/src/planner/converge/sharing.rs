@@ -11,8 +11,8 @@ use crate::{
     NodeName, Seen,
     kubeadm::Peer,
     planner::{
-        Draft,
-        leaving::{Leaver, Way},
+        draft::Draft,
+        leaver::{Leaver, Way},
     },
     state::{self, HostState},
     step::{Reason, Step},

@@ -13,7 +13,7 @@ use crate::{
     NodeName, Refusal,
     bypass::{self, Bypass},
     observation::{EndpointAnswer, HostFacts},
-    planner::Draft,
+    planner::draft::Draft,
     seen::Missing,
     spec::BalancerSpec,
 };

@@ -18,10 +18,7 @@ use crate::{
 
 /// The properties of the machines. The provider reports them before the machines exist. Without a provider, the first control-plane node that was
 /// observed has them. All machines are of the same kind, so it does not matter if one is lost.
-pub(in crate::planner) fn machine_kind(
-    spec: &Spec,
-    seen: &Observation,
-) -> Result<MachineKind, Missing> {
+pub(super) fn machine_kind(spec: &Spec, seen: &Observation) -> Result<MachineKind, Missing> {
     let mut missing = Missing::not_looked("a control-plane node");
     for (i, node) in spec.control_plane.keys().enumerate() {
         let kind = match seen.infra.get(node) {
@@ -47,10 +44,7 @@ pub(in crate::planner) fn machine_kind(
 
 /// The configuration of a cluster that another tool created. Quorate's notes in the cluster mark it as such, and a control-plane node has the rest.
 /// The result is unknown if a control-plane node was installed by another tool and no API server responds.
-pub(in crate::planner) fn adopted(
-    spec: &Spec,
-    seen: &Observation,
-) -> Result<Option<Adopted>, Missing> {
+pub(super) fn adopted(spec: &Spec, seen: &Observation) -> Result<Option<Adopted>, Missing> {
     let config = match seen.api() {
         Ok(Some(api)) => api.kubeadm.get(),
         Ok(None) => return Ok(None),
@@ -90,14 +84,14 @@ fn like_a_master(spec: &Spec, seen: &Observation, adopted: Adopted) -> Result<Ad
 }
 
 /// Whether another tool made that host a node: it has a kubelet.conf, but Quorate installed no components on it.
-pub(in crate::planner) fn foreign(seen: &Observation, node: &NodeName) -> bool {
+pub(super) fn foreign(seen: &Observation, node: &NodeName) -> bool {
     seen.host(node).is_ok_and(|facts| {
         matches!(facts.components.get(), Ok(None))
             && matches!(facts.kubeconfigs.get(), Ok(files) if files.contains_key("kubelet.conf"))
     })
 }
 
-pub(in crate::planner) fn settings(
+pub(super) fn settings(
     intent: &Intent,
     seen: &Observation,
     kind: MachineKind,
@@ -226,7 +220,7 @@ fn in_progress(
 /// # Errors
 /// [`Refusal::Unnamed`] if no control-plane node in the file votes, [`Refusal::NotBlank`] if a host has data but no etcd runs, [`Missing`] if the
 /// members are unknown.
-pub(in crate::planner) fn voters(
+pub(super) fn voters(
     spec: &Spec,
     seen: &Observation,
     founding: Option<&Founding>,
@@ -300,7 +294,7 @@ fn not_blank(spec: &Spec, seen: &Observation) -> Result<Refusal, Missing> {
 ///
 /// # Errors
 /// [`Missing`] if the host of a voter was not observed.
-pub(in crate::planner) fn established(
+pub(super) fn established(
     seen: &Observation,
     voters: &BTreeSet<NodeName>,
 ) -> Result<BTreeSet<NodeName>, Missing> {
@@ -360,7 +354,7 @@ pub(in crate::planner) fn established(
 ///
 /// # Errors
 /// [`Refusal::ForeignAuthority`]; [`Missing`] if a host was not observed.
-pub(in crate::planner) fn one_authority<'a>(
+pub(super) fn one_authority<'a>(
     seen: &Observation,
     first: &NodeName,
     masters: impl IntoIterator<Item = &'a NodeName>,
@@ -394,7 +388,7 @@ pub(in crate::planner) fn one_authority<'a>(
 ///
 /// # Errors
 /// [`Refusal::Unchangeable`].
-pub(in crate::planner) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
+pub(super) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
     // A failed node must be replaceable in the middle of an upgrade.
     if let Ok(Some(api)) = seen.api()
         && let Ok(Some(config)) = api.kubeadm.get()

@@ -9,17 +9,17 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{
-    Draft,
-    converge::Convergence,
-    leaving::{Leaver, Way},
-};
+use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
     change::Change,
     guard,
     observation::Target,
     plan::Stage,
+    planner::{
+        draft::Draft,
+        leaver::{Leaver, Way},
+    },
     quorum::Quorum,
     state::Status,
     state::{self, HostState},
@@ -82,7 +82,7 @@ impl Queue {
 
 impl Convergence<'_> {
     /// Plans all joins and removals. The host `first` executes them and stays in the cluster.
-    pub(super) fn exchange(
+    pub(in crate::planner) fn exchange(
         &self,
         draft: &mut Draft,
         first: &NodeName,
@@ -167,7 +167,11 @@ impl Convergence<'_> {
     }
 
     /// Renders the manifests of all joining nodes, and compares them with those of the control-plane nodes. This comes before any change to etcd.
-    pub(super) fn rehearse(&self, draft: &mut Draft, joiners: &[NodeName]) -> Result<(), Refusal> {
+    pub(in crate::planner) fn rehearse(
+        &self,
+        draft: &mut Draft,
+        joiners: &[NodeName],
+    ) -> Result<(), Refusal> {
         for refusal in self.swapping(joiners)? {
             draft.refuse(refusal);
         }
@@ -249,7 +253,12 @@ impl Convergence<'_> {
     }
 
     /// Plans the certificates of joining nodes.
-    pub(super) fn issue(&self, draft: &mut Draft, first: &NodeName, joiners: &[NodeName]) {
+    pub(in crate::planner) fn issue(
+        &self,
+        draft: &mut Draft,
+        first: &NodeName,
+        joiners: &[NodeName],
+    ) {
         let mut certificates = Vec::new();
         for node in joiners {
             let authority = HostState::Authority(state::Authority {
@@ -273,7 +282,7 @@ impl Convergence<'_> {
     }
 
     /// Refuses the plan if the host of a voter that leaves cannot be reset. Otherwise the plan would stop half way, after the replacement has joined.
-    pub(super) fn foresee_reset(&self, draft: &mut Draft, leaver: &Leaver) {
+    pub(in crate::planner) fn foresee_reset(&self, draft: &mut Draft, leaver: &Leaver) {
         let node = leaver.node.as_ref().filter(|_| leaver.votes());
         if let Some(Err(refusal)) = node.map(|node| guard::can_be_reset(self.seen, node)) {
             draft.refuse(refusal);

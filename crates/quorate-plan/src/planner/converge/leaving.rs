@@ -9,258 +9,30 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Draft, converge::Convergence, converge::situation, records};
+use super::Convergence;
 use crate::{
-    Intent, MemberId, NodeName, Observation, Refusal,
+    NodeName, Refusal,
     change::Change,
-    health::{Account, Condition, host_account, host_of},
+    health::{Account, host_account},
     kubeadm::Peer,
-    observation::{ApiView, HostFacts, Member, Power, Target},
+    observation::{ApiView, Power, Target},
+    planner::{
+        draft::Draft,
+        leaver::{Leaver, Way, addresses, carries_mark},
+        records, situation,
+    },
     quorum::Quorum,
     seen::{Missing, Seen},
     state::{self, HostState, InfraState},
     step::{Ensure, Place, Reason, Step},
 };
 
-/// A node that leaves, or that has left and was not cleaned up.
-#[derive(Clone, Debug)]
-pub(super) struct Leaver {
-    /// Its node name. `None`: the name of its etcd member is not valid for a node, or only an address is left of it.
-    pub(super) node: Option<NodeName>,
-    /// The current or former addresses of its API server.
-    pub(super) addresses: BTreeSet<IpAddr>,
-    /// Its etcd member. `None`: the member was removed already.
-    pub(super) member: Option<LeavingMember>,
-    /// How it goes.
-    pub(super) way: Way,
-}
-
-/// The etcd member of a node that leaves.
-#[derive(Clone, Debug)]
-pub(super) struct LeavingMember {
-    pub(super) id: MemberId,
-    pub(super) peer_urls: BTreeSet<String>,
-    pub(super) learner: bool,
-}
-
-/// How a node leaves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    /// The node is healthy: its replacement joins first, then the node is drained and its host is reset.
-    Politely,
-    /// The host responds, but its etcd member does not work: the member is removed first, and the host is reset.
-    Sick,
-    /// The host does not respond: the member is removed first, and the host is not reset.
-    Silently(Silent),
-    /// The node is no longer a member: what it left behind is deleted, and its host is reset if it has the cluster's ownership marker.
-    Left,
-}
-
-/// Why a node is removed although its host does not respond.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Silent {
-    /// Several observations show that it is dead: see [`crate::health`].
-    Dead,
-    /// The address of its host is unknown.
-    Unreached,
-    /// Its member never started.
-    NeverStarted,
-    /// An operator accepted by name that it may not be dead.
-    Accepted,
-}
-
-impl Leaver {
-    /// Its name in messages.
-    pub(super) fn label(&self) -> String {
-        match (&self.node, &self.member, self.addresses.first()) {
-            (Some(node), ..) => node.to_string(),
-            (None, Some(member), _) => format!("member {}", member.id),
-            (None, None, Some(address)) => address.to_string(),
-            (None, None, None) => "nothing".into(),
-        }
-    }
-
-    /// A node that is no longer a member.
-    pub(super) fn left(node: Option<NodeName>, addresses: BTreeSet<IpAddr>) -> Self {
-        Self {
-            node,
-            addresses,
-            member: None,
-            way: Way::Left,
-        }
-    }
-
-    /// A member that the file names and that never voted: it never started, or its host lost the data before the bootstrap was finished.
-    pub(super) fn never_started(
-        node: &NodeName,
-        address: IpAddr,
-        id: MemberId,
-        member: &Member,
-    ) -> Self {
-        Self {
-            node: Some(node.clone()),
-            addresses: [address].into(),
-            member: Some(LeavingMember {
-                id,
-                peer_urls: member.peer_urls.clone(),
-                learner: member.learner,
-            }),
-            way: Way::Silently(Silent::NeverStarted),
-        }
-    }
-
-    /// Whether its member votes.
-    pub(super) fn votes(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| !member.learner)
-    }
-
-    /// The node of that member, and how it leaves. `None`: its state is not clear yet, and `draft` waits for it or refuses.
-    ///
-    /// # Errors
-    /// [`Refusal::Unchangeable`] if the member has the name of a host in the file, but another address.
-    pub(super) fn of_member(
-        intent: &Intent,
-        seen: &Observation,
-        quorum: &Quorum,
-        id: MemberId,
-        member: &Member,
-        draft: &mut Draft,
-    ) -> Result<Option<Self>, Refusal> {
-        let node = name_of(intent, seen, id, member)?;
-        let way = match Condition::of(seen, quorum, id, member) {
-            Condition::Healthy | Condition::Mute { .. } => Way::Politely,
-            Condition::Sick { .. } | Condition::Emptied => Way::Sick,
-            Condition::Unstarted => match node.as_ref().map(|node| seen.host(node)) {
-                Some(Ok(_)) => Way::Sick,
-                Some(Err(_)) | None => Way::Silently(Silent::NeverStarted),
-            },
-            Condition::Unreached(_) => Way::Silently(Silent::Unreached),
-            Condition::Dead(_) => Way::Silently(Silent::Dead),
-            Condition::Doubtful(accounts) => {
-                let node = host_of(seen, id, member)
-                    .ok_or_else(|| Missing::not_looked(format!("the host of member {id}")))?;
-                let (may_become_a_verdict, told) =
-                    (accounts.may_become_a_verdict(), accounts.to_string());
-                let doubt = Refusal::NotProvenDead {
-                    node: node.clone(),
-                    member: id,
-                    accounts: Box::new(accounts),
-                };
-                if doubt.accepted(&intent.accepted) {
-                    Way::Silently(Silent::Accepted)
-                } else {
-                    draft.unsettled = true;
-                    if may_become_a_verdict {
-                        draft.wait(&node, format!("{node} is not confirmed dead yet: {told}"));
-                    } else {
-                        draft.refuse(doubt);
-                    }
-                    return Ok(None);
-                }
-            }
-        };
-        Ok(Some(Self {
-            node,
-            addresses: addresses(&member.peer_urls),
-            member: Some(LeavingMember {
-                id,
-                peer_urls: member.peer_urls.clone(),
-                learner: member.learner,
-            }),
-            way,
-        }))
-    }
-
-    /// A learner, whose join is rolled back. If the file names its host, `repair` resets the host in a separate step.
-    pub(super) fn learner(
-        intent: &Intent,
-        seen: &Observation,
-        id: MemberId,
-        member: &Member,
-    ) -> Result<Self, Refusal> {
-        let node = name_of(intent, seen, id, member)?;
-        let retired = node
-            .as_ref()
-            .is_some_and(|node| intent.spec.machine(node).is_none() && seen.host(node).is_ok());
-        Ok(Self {
-            node,
-            addresses: addresses(&member.peer_urls),
-            member: Some(LeavingMember {
-                id,
-                peer_urls: member.peer_urls.clone(),
-                learner: true,
-            }),
-            way: if retired {
-                Way::Sick
-            } else {
-                Way::Silently(Silent::NeverStarted)
-            },
-        })
-    }
-
-    /// Why its member and its entries in the cluster are removed.
-    fn because(&self, asked: &Reason) -> Reason {
-        match self.way {
-            Way::Politely | Way::Sick => asked.clone(),
-            Way::Silently(Silent::Dead) => Reason::Dead,
-            Way::Silently(Silent::Unreached) => Reason::Unreached,
-            Way::Silently(Silent::Accepted) => Reason::Accepted,
-            Way::Silently(Silent::NeverStarted) | Way::Left => Reason::LeftBehind,
-        }
-    }
-}
-
-/// The node name of a member's host. This is the name that the file, or the list of machines that left the file, has for the member's peer address.
-/// Otherwise it is the member's own name.
-fn name_of(
-    intent: &Intent,
-    seen: &Observation,
-    id: MemberId,
-    member: &Member,
-) -> Result<Option<NodeName>, Refusal> {
-    let known = intent.machines().find(|(_, machine, _)| {
-        member
-            .peer_urls
-            .contains(&format!("https://{}:2380", machine.address))
-    });
-    if let Some((node, ..)) = known {
-        return Ok(Some(node.clone()));
-    }
-    let Some(name) = host_of(seen, id, member).or_else(|| member.name.parse().ok()) else {
-        return Ok(None);
-    };
-    match intent.spec.machine(&name) {
-        // Otherwise two members would have the same name and share one Node object.
-        Some(machine) => Err(Refusal::Unchangeable {
-            what: format!("the address of {name}"),
-            is: list(&addresses(&member.peer_urls)),
-            wanted: machine.address.to_string(),
-        }),
-        None => Ok(Some(name)),
-    }
-}
-
-fn list(addresses: &BTreeSet<IpAddr>) -> String {
-    let texts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-    texts.join(", ")
-}
-
-/// The IP addresses in these URLs. DNS names are skipped.
-fn addresses(urls: &BTreeSet<String>) -> BTreeSet<IpAddr> {
-    urls.iter()
-        .filter_map(|url| {
-            let host = url.split_once("://")?.1.rsplit_once(':')?.0;
-            host.trim_matches(['[', ']']).parse().ok()
-        })
-        .collect()
-}
-
 impl Convergence<'_> {
     /// Members that the file does not name, and what earlier ones left behind.
     ///
     /// # Errors
     /// [`Refusal::LearnerPresent`] and [`Refusal::MemberUnstarted`] if one of them never voted: another command rolls that back.
-    pub(super) fn strangers(&self, draft: &mut Draft) -> Result<Vec<Leaver>, Refusal> {
+    pub(in crate::planner) fn strangers(&self, draft: &mut Draft) -> Result<Vec<Leaver>, Refusal> {
         let quorum = self.quorum()?;
         let named: BTreeSet<String> = self.spec.peers().iter().map(Peer::peer_url).collect();
         let mut found = Vec::new();
@@ -298,13 +70,17 @@ impl Convergence<'_> {
     }
 
     /// The quorum of the running etcd cluster.
-    pub(super) fn quorum(&self) -> Result<Quorum, Missing> {
+    pub(in crate::planner) fn quorum(&self) -> Result<Quorum, Missing> {
         Quorum::of(self.seen)?.ok_or_else(|| Missing::not_looked("a running etcd"))
     }
 
     /// What is left of control-plane nodes that are neither in the file nor etcd members: machines that left the file, Node objects, addresses of the
     /// `kubernetes` service, backends. Current members and the nodes in `leaving` are handled elsewhere.
-    pub(super) fn left_behind(&self, quorum: &Quorum, leaving: &[Leaver]) -> Vec<Leaver> {
+    pub(in crate::planner) fn left_behind(
+        &self,
+        quorum: &Quorum,
+        leaving: &[Leaver],
+    ) -> Vec<Leaver> {
         let mut left: BTreeMap<NodeName, BTreeSet<IpAddr>> = BTreeMap::new();
         let mut taken: BTreeSet<IpAddr> = self
             .spec
@@ -376,7 +152,7 @@ impl Convergence<'_> {
 
     /// Removes a member from etcd, after its clients were moved to other nodes. The nodes in `next_to_go` stop sharing the endpoint's address at the
     /// same time, because their load balancers would keep forwarding to the removed node.
-    pub(super) fn remove<'l>(
+    pub(in crate::planner) fn remove<'l>(
         &self,
         draft: &mut Draft,
         first: &NodeName,
@@ -446,7 +222,7 @@ impl Convergence<'_> {
         draft.stage(self.seen, &titled("remove it from etcd"), change, steps);
     }
 
-    pub(super) fn backend_gone(&self, leaver: &Leaver, because: Reason) -> Vec<Step> {
+    pub(in crate::planner) fn backend_gone(&self, leaver: &Leaver, because: Reason) -> Vec<Step> {
         let Some(backend) = &leaver.node else {
             return Vec::new();
         };
@@ -465,7 +241,12 @@ impl Convergence<'_> {
     }
 
     /// Deletes what a node left behind in the cluster, and resets its host if that responds.
-    pub(super) fn clear_away(&self, draft: &mut Draft, first: &NodeName, leaver: &Leaver) {
+    pub(in crate::planner) fn clear_away(
+        &self,
+        draft: &mut Draft,
+        first: &NodeName,
+        leaver: &Leaver,
+    ) {
         self.clear_places(draft, first, leaver);
         let reset = self.reset(draft, leaver);
         let off = self.machine_off(leaver, reset.is_some());
@@ -504,7 +285,12 @@ impl Convergence<'_> {
 
     /// Deletes its backends, if its member was removed already, its address in the `kubernetes` service, and its Node object. The Node object is
     /// deleted last: after an interruption its name is needed to find the rest.
-    pub(super) fn clear_places(&self, draft: &mut Draft, first: &NodeName, leaver: &Leaver) {
+    pub(in crate::planner) fn clear_places(
+        &self,
+        draft: &mut Draft,
+        first: &NodeName,
+        leaver: &Leaver,
+    ) {
         let title = format!("Remove {}: delete its node and addresses", leaver.label());
         let mut steps = Vec::new();
         if leaver.member.is_none() {
@@ -550,7 +336,7 @@ impl Convergence<'_> {
         }
     }
 
-    pub(super) fn reset_of(&self, node: &NodeName, address: IpAddr) -> Step {
+    pub(in crate::planner) fn reset_of(&self, node: &NodeName, address: IpAddr) -> Step {
         let peer = Peer {
             name: node.clone(),
             address,
@@ -566,7 +352,10 @@ impl Convergence<'_> {
     ///
     /// # Errors
     /// [`Missing`] if no such node was observed.
-    pub(super) fn remover(&self, leaving: &BTreeSet<NodeName>) -> Result<NodeName, Missing> {
+    pub(in crate::planner) fn remover(
+        &self,
+        leaving: &BTreeSet<NodeName>,
+    ) -> Result<NodeName, Missing> {
         let quorum = self.quorum()?;
         let healthy = |node: &NodeName| {
             let member = quorum.by_peer_url(&self.peer(node).peer_url());
@@ -584,20 +373,6 @@ impl Convergence<'_> {
             .cloned()
             .ok_or_else(|| Missing::not_looked("a healthy control-plane node that remains"))
     }
-}
-
-/// Whether the host belongs to this cluster.
-pub(super) fn carries_mark(intent: &Intent, facts: &HostFacts) -> bool {
-    match facts.mark.get() {
-        Ok(Some(mark)) => mark.cluster == intent.spec.name,
-        Ok(None) | Err(_) => false,
-    }
-}
-
-/// Whether the host has data that only an etcd member has, or a host that began to join: etcd's data, a member marker, static pods.
-pub(super) fn carries_member(facts: &HostFacts) -> Result<bool, Missing> {
-    let data = facts.etcd_data.get()?;
-    Ok(data.wal || data.marker.is_some() || !facts.manifests.get()?.is_empty())
 }
 
 fn control_plane_nodes(api: Option<&ApiView>) -> Vec<(&NodeName, &BTreeSet<IpAddr>)> {

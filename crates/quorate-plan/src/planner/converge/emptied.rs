@@ -1,6 +1,6 @@
 //! Hosts that lost the data of their etcd member.
 
-use super::converge::Convergence;
+use super::Convergence;
 use crate::{NodeName, Refusal, health::Condition};
 
 impl Convergence<'_> {
@@ -9,7 +9,7 @@ impl Convergence<'_> {
     ///
     /// # Errors
     /// [`Refusal::DataLost`], [`Refusal::LearnerPresent`].
-    pub(super) fn none_emptied<'a>(
+    pub(in crate::planner) fn none_emptied<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a NodeName>,
     ) -> Result<(), Refusal> {

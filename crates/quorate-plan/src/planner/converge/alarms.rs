@@ -3,17 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use super::{Draft, converge::Convergence};
+use super::Convergence;
 use crate::{
     NodeName, Refusal,
     change::Change,
+    planner::draft::Draft,
     state::{self, HostState},
     step::Reason,
 };
 
 impl Convergence<'_> {
     /// Disarms them on the host `first`, before any step that writes.
-    pub(super) fn disarm(&self, draft: &mut Draft, first: &NodeName) -> Result<(), Refusal> {
+    pub(in crate::planner) fn disarm(
+        &self,
+        draft: &mut Draft,
+        first: &NodeName,
+    ) -> Result<(), Refusal> {
         for member in self.quorum()?.left_alarmed() {
             let change = Change::RemoveMember {
                 id: member,

@@ -1,0 +1,260 @@
+//! A node that leaves the cluster, and how it leaves. Start at [`Leaver::of_member`].
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::draft::Draft;
+use crate::{
+    Intent, MemberId, NodeName, Observation, Refusal,
+    health::{Condition, host_of},
+    observation::{HostFacts, Member},
+    quorum::Quorum,
+    seen::Missing,
+    step::Reason,
+};
+
+/// A node that leaves, or that has left and was not cleaned up.
+#[derive(Clone, Debug)]
+pub(super) struct Leaver {
+    /// Its node name. `None`: the name of its etcd member is not valid for a node, or only an address is left of it.
+    pub(super) node: Option<NodeName>,
+    /// The current or former addresses of its API server.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// Its etcd member. `None`: the member was removed already.
+    pub(super) member: Option<LeavingMember>,
+    /// How it goes.
+    pub(super) way: Way,
+}
+
+/// The etcd member of a node that leaves.
+#[derive(Clone, Debug)]
+pub(super) struct LeavingMember {
+    pub(super) id: MemberId,
+    pub(super) peer_urls: BTreeSet<String>,
+    pub(super) learner: bool,
+}
+
+/// How a node leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    /// The node is healthy: its replacement joins first, then the node is drained and its host is reset.
+    Politely,
+    /// The host responds, but its etcd member does not work: the member is removed first, and the host is reset.
+    Sick,
+    /// The host does not respond: the member is removed first, and the host is not reset.
+    Silently(Silent),
+    /// The node is no longer a member: what it left behind is deleted, and its host is reset if it has the cluster's ownership marker.
+    Left,
+}
+
+/// Why a node is removed although its host does not respond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Silent {
+    /// Several observations show that it is dead: see [`crate::health`].
+    Dead,
+    /// The address of its host is unknown.
+    Unreached,
+    /// Its member never started.
+    NeverStarted,
+    /// An operator accepted by name that it may not be dead.
+    Accepted,
+}
+
+impl Leaver {
+    /// Its name in messages.
+    pub(super) fn label(&self) -> String {
+        match (&self.node, &self.member, self.addresses.first()) {
+            (Some(node), ..) => node.to_string(),
+            (None, Some(member), _) => format!("member {}", member.id),
+            (None, None, Some(address)) => address.to_string(),
+            (None, None, None) => "nothing".into(),
+        }
+    }
+
+    /// A node that is no longer a member.
+    pub(super) fn left(node: Option<NodeName>, addresses: BTreeSet<IpAddr>) -> Self {
+        Self {
+            node,
+            addresses,
+            member: None,
+            way: Way::Left,
+        }
+    }
+
+    /// A member that the file names and that never voted: it never started, or its host lost the data before the bootstrap was finished.
+    pub(super) fn never_started(
+        node: &NodeName,
+        address: IpAddr,
+        id: MemberId,
+        member: &Member,
+    ) -> Self {
+        Self {
+            node: Some(node.clone()),
+            addresses: [address].into(),
+            member: Some(LeavingMember {
+                id,
+                peer_urls: member.peer_urls.clone(),
+                learner: member.learner,
+            }),
+            way: Way::Silently(Silent::NeverStarted),
+        }
+    }
+
+    /// Whether its member votes.
+    pub(super) fn votes(&self) -> bool {
+        self.member.as_ref().is_some_and(|member| !member.learner)
+    }
+
+    /// The node of that member, and how it leaves. `None`: its state is not clear yet, and `draft` waits for it or refuses.
+    ///
+    /// # Errors
+    /// [`Refusal::Unchangeable`] if the member has the name of a host in the file, but another address.
+    pub(super) fn of_member(
+        intent: &Intent,
+        seen: &Observation,
+        quorum: &Quorum,
+        id: MemberId,
+        member: &Member,
+        draft: &mut Draft,
+    ) -> Result<Option<Self>, Refusal> {
+        let node = name_of(intent, seen, id, member)?;
+        let way = match Condition::of(seen, quorum, id, member) {
+            Condition::Healthy | Condition::Mute { .. } => Way::Politely,
+            Condition::Sick { .. } | Condition::Emptied => Way::Sick,
+            Condition::Unstarted => match node.as_ref().map(|node| seen.host(node)) {
+                Some(Ok(_)) => Way::Sick,
+                Some(Err(_)) | None => Way::Silently(Silent::NeverStarted),
+            },
+            Condition::Unreached(_) => Way::Silently(Silent::Unreached),
+            Condition::Dead(_) => Way::Silently(Silent::Dead),
+            Condition::Doubtful(accounts) => {
+                let node = host_of(seen, id, member)
+                    .ok_or_else(|| Missing::not_looked(format!("the host of member {id}")))?;
+                let (may_become_a_verdict, told) =
+                    (accounts.may_become_a_verdict(), accounts.to_string());
+                let doubt = Refusal::NotProvenDead {
+                    node: node.clone(),
+                    member: id,
+                    accounts: Box::new(accounts),
+                };
+                if doubt.accepted(&intent.accepted) {
+                    Way::Silently(Silent::Accepted)
+                } else {
+                    draft.unsettled = true;
+                    if may_become_a_verdict {
+                        draft.wait(&node, format!("{node} is not confirmed dead yet: {told}"));
+                    } else {
+                        draft.refuse(doubt);
+                    }
+                    return Ok(None);
+                }
+            }
+        };
+        Ok(Some(Self {
+            node,
+            addresses: addresses(&member.peer_urls),
+            member: Some(LeavingMember {
+                id,
+                peer_urls: member.peer_urls.clone(),
+                learner: member.learner,
+            }),
+            way,
+        }))
+    }
+
+    /// A learner, whose join is rolled back. If the file names its host, `repair` resets the host in a separate step.
+    pub(super) fn learner(
+        intent: &Intent,
+        seen: &Observation,
+        id: MemberId,
+        member: &Member,
+    ) -> Result<Self, Refusal> {
+        let node = name_of(intent, seen, id, member)?;
+        let retired = node
+            .as_ref()
+            .is_some_and(|node| intent.spec.machine(node).is_none() && seen.host(node).is_ok());
+        Ok(Self {
+            node,
+            addresses: addresses(&member.peer_urls),
+            member: Some(LeavingMember {
+                id,
+                peer_urls: member.peer_urls.clone(),
+                learner: true,
+            }),
+            way: if retired {
+                Way::Sick
+            } else {
+                Way::Silently(Silent::NeverStarted)
+            },
+        })
+    }
+
+    /// Why its member and its entries in the cluster are removed.
+    pub(super) fn because(&self, asked: &Reason) -> Reason {
+        match self.way {
+            Way::Politely | Way::Sick => asked.clone(),
+            Way::Silently(Silent::Dead) => Reason::Dead,
+            Way::Silently(Silent::Unreached) => Reason::Unreached,
+            Way::Silently(Silent::Accepted) => Reason::Accepted,
+            Way::Silently(Silent::NeverStarted) | Way::Left => Reason::LeftBehind,
+        }
+    }
+}
+
+/// The node name of a member's host. This is the name that the file, or the list of machines that left the file, has for the member's peer address.
+/// Otherwise it is the member's own name.
+fn name_of(
+    intent: &Intent,
+    seen: &Observation,
+    id: MemberId,
+    member: &Member,
+) -> Result<Option<NodeName>, Refusal> {
+    let known = intent.machines().find(|(_, machine, _)| {
+        member
+            .peer_urls
+            .contains(&format!("https://{}:2380", machine.address))
+    });
+    if let Some((node, ..)) = known {
+        return Ok(Some(node.clone()));
+    }
+    let Some(name) = host_of(seen, id, member).or_else(|| member.name.parse().ok()) else {
+        return Ok(None);
+    };
+    match intent.spec.machine(&name) {
+        // Otherwise two members would have the same name and share one Node object.
+        Some(machine) => Err(Refusal::Unchangeable {
+            what: format!("the address of {name}"),
+            is: list(&addresses(&member.peer_urls)),
+            wanted: machine.address.to_string(),
+        }),
+        None => Ok(Some(name)),
+    }
+}
+
+fn list(addresses: &BTreeSet<IpAddr>) -> String {
+    let texts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+    texts.join(", ")
+}
+
+/// The IP addresses in these URLs. DNS names are skipped.
+pub(super) fn addresses(urls: &BTreeSet<String>) -> BTreeSet<IpAddr> {
+    urls.iter()
+        .filter_map(|url| {
+            let host = url.split_once("://")?.1.rsplit_once(':')?.0;
+            host.trim_matches(['[', ']']).parse().ok()
+        })
+        .collect()
+}
+
+/// Whether the host belongs to this cluster.
+pub(super) fn carries_mark(intent: &Intent, facts: &HostFacts) -> bool {
+    match facts.mark.get() {
+        Ok(Some(mark)) => mark.cluster == intent.spec.name,
+        Ok(None) | Err(_) => false,
+    }
+}
+
+/// Whether the host has data that only an etcd member has, or a host that began to join: etcd's data, a member marker, static pods.
+pub(super) fn carries_member(facts: &HostFacts) -> Result<bool, Missing> {
+    let data = facts.etcd_data.get()?;
+    Ok(data.wal || data.marker.is_some() || !facts.manifests.get()?.is_empty())
+}
