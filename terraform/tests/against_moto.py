@@ -728,8 +728,8 @@ def quorate_infra(run):
     main = folder.path / "main.tf"
     text = main.read_text()
     for what, changed, finding in (
-        ("a master is exchanged", 'masters = { cp-1 = {}, cp-3 = {}, cp-4 = { zone = "eu-central-1b" } }', "error[master-destroyed]"),
-        ("all masters are stopped", 'master_count = 3\n  master_instance_type = "t3.xlarge"', "error[masters-together]"),
+        ("a master is exchanged", 'masters = { cp-1 = {}, cp-3 = {}, cp-4 = { zone = "eu-central-1b" } }', "error[control-plane-node-destroyed]"),
+        ("all masters are stopped", 'master_count = 3\n  master_instance_type = "t3.xlarge"', "error[several-control-plane-nodes]"),
     ):
         main.write_text(text.replace("master_count = 3", changed))
         for verb in (("plan", "-f", "demo.yaml", "--out", "saved"), ("apply", "-f", "demo.yaml", "--yes")):

@@ -102,7 +102,7 @@ impl Held {
     /// reset are not asked.
     ///
     /// # Errors
-    /// [`Refusal::Fenced`] or a similar refusal if another operator has taken over; [`Refusal::Missing`] if too few hosts respond.
+    /// [`Refusal::LockLost`] or a similar refusal if another operator has taken over; [`Refusal::Missing`] if too few hosts respond.
     pub async fn confirm<H: Hosts>(&self, hosts: &H, seen: &Observation) -> Result<(), Refusal> {
         let nodes = self.acknowledged();
         let masters = &self.claim.intent.spec.control_plane;
@@ -340,7 +340,7 @@ fn in_force(seen: &Observation, intent: &Intent, operator: &Operator) -> Vec<Ref
     }
     found
         .into_iter()
-        .map(|((holder, goal), hosts)| Refusal::OperationInForce {
+        .map(|((holder, goal), hosts)| Refusal::OperationInProgress {
             holder,
             goal,
             hosts,

@@ -423,7 +423,7 @@ pub(crate) fn ended(hold: Hold) -> Verdict {
     match hold {
         Hold::More(_) => Verdict::More,
         Hold::Refused(refusals) => refused(refusals),
-        Hold::Departed(departure) => refused(vec![Refusal::PlanDeparted {
+        Hold::Departed(departure) => refused(vec![Refusal::PlanChanged {
             departure: Box::new(departure),
         }]),
         Hold::Waiting(waiting) => Verdict::Unseen {
@@ -464,10 +464,10 @@ fn may_pass(refusal: &Refusal) -> bool {
 pub(crate) fn is_final(refusal: &Refusal) -> bool {
     matches!(
         refusal.code(),
-        RefusalCode::Fenced
-            | RefusalCode::OperationInForce
+        RefusalCode::LockLost
+            | RefusalCode::OperationInProgress
             | RefusalCode::ForeignHost
-            | RefusalCode::JoinerDiffers
+            | RefusalCode::JoiningNodeDiffers
             | RefusalCode::KnownBadVersion
             | RefusalCode::BundleVersion
             | RefusalCode::BackupMismatch

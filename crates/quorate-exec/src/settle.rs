@@ -75,7 +75,7 @@ pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bo
 /// Unreachable workers that the operator told the conversion to skip.
 fn skipped_workers(intent: &Intent, seen: &Observation) -> Vec<Missing> {
     let is_skipped = |node: &&NodeName| {
-        let away = Refusal::WorkerAway {
+        let away = Refusal::WorkerUnreachable {
             node: (*node).clone(),
             seen: String::new(),
         };

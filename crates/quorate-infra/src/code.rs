@@ -1,12 +1,13 @@
 //! The codes of findings, in one table: name, title, reason, fix and further details for the page of the code. A name is never reused for another
-//! finding.
+//! finding. With `"name" as "new-name"`, people read the new name and JSON keeps the first.
 
 use std::fmt;
 
 use serde::{Serialize, Serializer};
 
 macro_rules! codes {
-    ($($variant:ident = $name:literal, $title:literal, $why:literal, $fix:literal, $more:literal;)*) => {
+    (@first $first:literal $($second:literal)?) => { $first };
+    ($($variant:ident = $name:literal $(as $renamed:literal)?, $title:literal, $why:literal, $fix:literal, $more:literal;)*) => {
         /// A kind of finding.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
@@ -17,8 +18,13 @@ macro_rules! codes {
             /// All codes: first those about Terraform plans, then those about load balancers.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The name, for example `master-stopped`.
+            /// The name that people read, for example `control-plane-node-stopped`.
             pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => codes!(@first $($renamed)? $name),)* }
+            }
+
+            /// The name in JSON. It stays when a finding is renamed, because scripts compare it.
+            pub fn json_name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
@@ -46,9 +52,12 @@ macro_rules! codes {
 }
 
 impl Code {
-    /// The code with this name.
+    /// The code with this name, which may be the one in JSON.
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|code| code.name() == name)
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|code| code.name() == name || code.json_name() == name)
     }
 
     /// The documentation page of the code, in paragraphs of Markdown.
@@ -56,6 +65,9 @@ impl Code {
         let mut page = format!("{}\n\nWhat to do: {}\n", self.why(), self.fix());
         if !self.more().is_empty() {
             page += &format!("\n{}\n", self.more());
+        }
+        if self.json_name() != self.name() {
+            page += &format!("\nIts code in JSON is `{}`.\n", self.json_name());
         }
         page
     }
@@ -69,29 +81,29 @@ impl fmt::Display for Code {
 
 impl Serialize for Code {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
+        serializer.serialize_str(self.json_name())
     }
 }
 
 codes! {
-    MasterDestroyed = "master-destroyed", "a control-plane node is destroyed",
+    MasterDestroyed = "master-destroyed" as "control-plane-node-destroyed", "a control-plane node is destroyed",
     "The machine runs an etcd voter that is still a member: after its loss it still counts for the majority.",
     "remove it from the cluster first (`quorate remove NODE`, or `quorate replace NODE`), then plan again",
     "With `-f` the lint checks the cluster: Terraform may destroy a machine whose etcd member is removed.";
 
-    MasterReplaced = "master-replaced", "a control-plane node is re-created",
+    MasterReplaced = "master-replaced" as "control-plane-node-replaced", "a control-plane node is re-created",
     "The new machine has an empty disk and the old one's name. The old etcd member still exists and never responds again.",
     "keep the attribute that forces it (image, subnet, user data) unchanged, for example with `ignore_changes`, or create a machine with another name and `quorate replace NODE --with OTHER`; a cluster that kubeadm made with one control-plane node needs `quorate convert` first",
     "Terraform's plan shows which attribute forces the replacement. Quorate's modules ignore changes of image, user data, subnet and key pair of \
 existing machines, so this affects only your own machines and tainted ones.";
 
-    MasterStopped = "master-stopped", "a control-plane node is stopped",
+    MasterStopped = "master-stopped" as "control-plane-node-stopped", "a control-plane node is stopped",
     "Terraform calls it an in-place update, but stops the machine for it: an etcd voter and an API server are down for minutes.",
     "one control-plane node at a time: apply, wait until `quorate status` shows healthy, then the next; for the first control-plane node of an adopted cluster, use its current values",
     "What stops a machine: another `instance_type`, `user_data` or `ebs_optimized`, and an `aws_ec2_instance_state` with that state. With `-f` the \
 lint checks the quorum, and reports a warning if the other control-plane nodes keep the majority.";
 
-    MastersTogether = "masters-together", "several control-plane nodes in one plan",
+    MastersTogether = "masters-together" as "several-control-plane-nodes", "several control-plane nodes in one plan",
     "Terraform changes resources in parallel. If two of three control-plane nodes are down at the same time, etcd loses its quorum and accepts no writes.",
     "split it: apply for one control-plane node (`terraform apply -target=ADDRESS`, or change one name alone), wait until `quorate status` shows healthy, then the next",
     "To destroy a cluster on purpose, use `terraform destroy`, which asks for confirmation.";

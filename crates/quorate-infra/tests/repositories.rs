@@ -74,7 +74,10 @@ fn a_machine_is_known_by_whatever_names_it() {
     ] {
         let nameless = json!({"id": "i-11"});
         let all = [change(address, &REPLACED, nameless.clone(), nameless)];
-        assert_eq!(found(&all), [format!("master-replaced {address}")]);
+        assert_eq!(
+            found(&all),
+            [format!("control-plane-node-replaced {address}")]
+        );
     }
     let tagged = [change(
         "aws_instance.this",
@@ -82,7 +85,10 @@ fn a_machine_is_known_by_whatever_names_it() {
         machine("k8s-master"),
         Value::Null,
     )];
-    assert_eq!(found(&tagged), ["master-destroyed aws_instance.this"]);
+    assert_eq!(
+        found(&tagged),
+        ["control-plane-node-destroyed aws_instance.this"]
+    );
     let colon = json!({"id": "i-11", "tags": {"quorate:role": "worker"}});
     let worker = [change("aws_instance.this", &["delete"], colon, Value::Null)];
     assert_eq!(found(&worker), [""; 0]);
@@ -100,12 +106,12 @@ fn masters_of_other_programs_are_none_of_kubernetes() {
     for name in ["basalt_master", "sparkling_master", "sandbox_master"] {
         assert_eq!(
             of(name, "m"),
-            [format!("master-replaced aws_instance.{name}")]
+            [format!("control-plane-node-replaced aws_instance.{name}")]
         );
     }
     assert_eq!(
         of("k8s_jenkins_master", "ci"),
-        ["master-replaced aws_instance.k8s_jenkins_master"]
+        ["control-plane-node-replaced aws_instance.k8s_jenkins_master"]
     );
 }
 
@@ -193,7 +199,10 @@ fn machines_of_other_clouds_are_judged_by_their_names() {
         "proxmox_vm_qemu.node",
     ] {
         let all = [change(address, &REPLACED, server.clone(), server.clone())];
-        assert_eq!(found(&all), [format!("master-replaced {address}")]);
+        assert_eq!(
+            found(&all),
+            [format!("control-plane-node-replaced {address}")]
+        );
     }
     let typed = |kind: &str| json!({"name": "box", "server_type": kind, "labels": {"a": kind}});
     let larger = change("hcloud_server.box", &["update"], typed("a"), typed("b"));
@@ -238,7 +247,10 @@ fn an_action_stops_a_master_without_any_change() {
     let stop = "aws_ec2_stop_instance";
     assert_eq!(
         with(stop, json!({"instance_id": "i-11"})),
-        (vec![format!("master-stopped action.{stop}.night")], 0)
+        (
+            vec![format!("control-plane-node-stopped action.{stop}.night")],
+            0
+        )
     );
     assert_eq!(
         with(stop, json!({})),
@@ -382,13 +394,19 @@ fn machines_disks_and_networks_of_more_providers() {
         )])
     };
     for (code, address) in [
-        ("master-destroyed", "aws_lightsail_instance.master"),
         (
-            "master-destroyed",
+            "control-plane-node-destroyed",
+            "aws_lightsail_instance.master",
+        ),
+        (
+            "control-plane-node-destroyed",
             "google_compute_instance_from_template.master",
         ),
-        ("master-destroyed", "harvester_virtualmachine.master"),
-        ("master-destroyed", "proxmox_lxc.master"),
+        (
+            "control-plane-node-destroyed",
+            "harvester_virtualmachine.master",
+        ),
+        ("control-plane-node-destroyed", "proxmox_lxc.master"),
         ("address-lost", "hcloud_server_network.master"),
         ("not-judged", "libvirt_volume.master"),
         ("not-judged", "google_compute_disk.etcd"),
@@ -441,9 +459,15 @@ fn only_a_known_role_in_the_tag_overrides_the_name() {
         found(&[destroyed(&format!("aws_instance.{name}"), before)])
     };
     for role in ["control-plane", "controlPlane", "Master"] {
-        assert_eq!(of("box", role), ["master-destroyed aws_instance.box"]);
+        assert_eq!(
+            of("box", role),
+            ["control-plane-node-destroyed aws_instance.box"]
+        );
     }
-    assert_eq!(of("master", "cp"), ["master-destroyed aws_instance.master"]);
+    assert_eq!(
+        of("master", "cp"),
+        ["control-plane-node-destroyed aws_instance.master"]
+    );
     assert_eq!(of("box", "cp"), ["machine-unknown aws_instance.box"]);
     assert_eq!(of("master", "worker"), [""; 0]);
 }

@@ -53,7 +53,10 @@ fn a_plan_that_does_nothing_is_fine() {
 
 #[test]
 fn a_larger_type_stops_a_master() {
-    assert_eq!(of("one-stopped"), [format!("master-stopped {CP_2}")]);
+    assert_eq!(
+        of("one-stopped"),
+        [format!("control-plane-node-stopped {CP_2}")]
+    );
     let all = lint(&plan("all-stopped"), None);
     let codes: Vec<Code> = all.iter().map(|finding| finding.code).collect();
     assert_eq!(
@@ -74,8 +77,14 @@ fn a_larger_type_stops_a_master() {
 
 #[test]
 fn a_master_that_is_made_anew_or_ended_is_told() {
-    assert_eq!(of("one-replaced"), [format!("master-replaced {CP_3}")]);
-    assert_eq!(of("one-exchanged"), [format!("master-destroyed {CP_2}")]);
+    assert_eq!(
+        of("one-replaced"),
+        [format!("control-plane-node-replaced {CP_3}")]
+    );
+    assert_eq!(
+        of("one-exchanged"),
+        [format!("control-plane-node-destroyed {CP_2}")]
+    );
 }
 
 #[test]
@@ -202,7 +211,7 @@ fn adopting_a_master_leaves_it_alone_unless_its_type_is_wrong() {
     assert_eq!(of("adopted"), [""; 0]);
     assert_eq!(
         of("adopted-stopped"),
-        [r#"master-stopped aws_instance.k8s_master["k8s-master"]"#]
+        [r#"control-plane-node-stopped aws_instance.k8s_master["k8s-master"]"#]
     );
 }
 
@@ -240,9 +249,15 @@ fn with(name: &str, seen: &Observation) -> Vec<Finding> {
 #[test]
 fn the_guard_judges_a_master_that_stops() {
     let found = with("one-stopped", &seeing::seen("a+ b+ c+"));
-    assert_eq!(short(&found), [format!("warning master-stopped {CP_2}")]);
+    assert_eq!(
+        short(&found),
+        [format!("warning control-plane-node-stopped {CP_2}")]
+    );
     let found = with("one-stopped", &seeing::seen("a+ b+ c-"));
-    assert_eq!(short(&found), [format!("master-stopped {CP_2}")]);
+    assert_eq!(
+        short(&found),
+        [format!("control-plane-node-stopped {CP_2}")]
+    );
     assert!(
         found[0].seen.contains("would-lose-quorum"),
         "{}",
@@ -250,9 +265,15 @@ fn the_guard_judges_a_master_that_stops() {
     );
     // A node that does not respond may still run, and the quorum may need it.
     let found = with("one-stopped", &seeing::seen("a+ b- c+"));
-    assert_eq!(short(&found)[0], format!("master-stopped {CP_2}"));
+    assert_eq!(
+        short(&found)[0],
+        format!("control-plane-node-stopped {CP_2}")
+    );
     let found = with("one-stopped", &Observation::default());
-    assert_eq!(short(&found), [format!("master-stopped {CP_2}")]);
+    assert_eq!(
+        short(&found),
+        [format!("control-plane-node-stopped {CP_2}")]
+    );
     // The quorum guard permits stopping each node alone, but stopping all of them in one plan is still an error.
     let found = with("all-stopped", &seeing::seen("a+ b+ c+"));
     assert!(found.iter().any(|one| one.code == Code::MastersTogether));
@@ -261,13 +282,19 @@ fn the_guard_judges_a_master_that_stops() {
 #[test]
 fn a_machine_whose_member_is_gone_may_go() {
     let found = with("one-exchanged", &seeing::seen("a+ b+ c+"));
-    assert_eq!(short(&found), [format!("master-destroyed {CP_2}")]);
+    assert_eq!(
+        short(&found),
+        [format!("control-plane-node-destroyed {CP_2}")]
+    );
     assert!(found[0].seen.contains("is member b1"), "{}", found[0].seen);
     let found = with("one-exchanged", &seeing::seen("a+ c+"));
     assert_eq!(short(&found), [""; 0]);
     // Without a quorum, the list of members is unknown.
     let found = with("one-exchanged", &seeing::seen("a- b+ c-"));
-    assert_eq!(short(&found), [format!("master-destroyed {CP_2}")]);
+    assert_eq!(
+        short(&found),
+        [format!("control-plane-node-destroyed {CP_2}")]
+    );
 }
 
 #[test]
@@ -285,7 +312,7 @@ fn a_machine_of_nobody_is_not_passed_over() {
     assert_eq!(of("box", "{}"), ["machine-unknown aws_instance.box"]);
     assert_eq!(
         of("k8s-master", "{}"),
-        ["master-destroyed aws_instance.k8s-master"]
+        ["control-plane-node-destroyed aws_instance.k8s-master"]
     );
     assert_eq!(of("box", r#"{"quorate/role": "worker"}"#), [""; 0]);
     // The cluster file contains all control-plane nodes, and this address is not among them.
@@ -313,7 +340,10 @@ fn a_member_that_left_the_file_is_known_by_its_address() {
     };
     let fourth = seeing::address("d").to_string();
     let four = seeing::seen("a+ b+ c+ d+");
-    assert_eq!(of(&fourth, &four), ["master-destroyed aws_instance.box"]);
+    assert_eq!(
+        of(&fourth, &four),
+        ["control-plane-node-destroyed aws_instance.box"]
+    );
     assert_eq!(of(&fourth, &seeing::seen("a+ b+ c+")), [""; 0]);
     // Without a quorum, the list of members is unknown.
     let unknown = seeing::seen("a- b+ c-");

@@ -126,7 +126,7 @@ impl<'a> Fences<'a> {
         held: Option<&Held>,
         mark: Option<&HostMark>,
     ) -> Result<(), FenceError> {
-        let fenced = || Refusal::Fenced {
+        let fenced = || Refusal::LockLost {
             token: claim.fence,
             highest: kept.highest,
             holder: kept.claim.as_ref().map_or_else(
@@ -159,7 +159,7 @@ impl<'a> Fences<'a> {
         // Another operator may finish the same operation, but not start a different one meanwhile.
         if there || !(own_run || in_force.intent.is_the_same_as(&claim.intent)) {
             let node = mark.map(|mark| mark.node.clone()).or_else(|| self.name());
-            return Err(Refusal::OperationInForce {
+            return Err(Refusal::OperationInProgress {
                 holder: in_force.operator.to_string(),
                 goal: in_force.intent.goal.to_string(),
                 hosts: node.into_iter().collect(),
@@ -180,7 +180,7 @@ impl<'a> Fences<'a> {
             }
             None if kept.highest == fence => {}
             other => {
-                return Err(Refusal::Fenced {
+                return Err(Refusal::LockLost {
                     token: fence,
                     highest: kept.highest,
                     holder: other.as_ref().map_or_else(
@@ -315,7 +315,7 @@ pub(crate) mod tests {
         assert_eq!(fences.look().unwrap(), Fencing::default());
         assert!(matches!(
             refusal(fences.claim(claim(0, "ann", "r1"), None, None)),
-            Refusal::Fenced { .. }
+            Refusal::LockLost { .. }
         ));
         let (fencing, held) = fences.claim(claim(5, "ann", "r1"), None, None).unwrap();
         assert!(fencing.connected);
@@ -323,17 +323,17 @@ pub(crate) mod tests {
         for token in [4, 5] {
             let refused = refusal(fences.claim(claim(token, "bob", "r2"), None, None));
             assert!(
-                matches!(refused, Refusal::Fenced { .. }),
+                matches!(refused, Refusal::LockLost { .. }),
                 "{token}: {refused}"
             );
         }
         // The token remains after its operation has ended.
         fences.release(Fence(5)).unwrap();
         let refused = refusal(fences.claim(claim(5, "bob", "r2"), None, None));
-        assert!(matches!(refused, Refusal::Fenced { .. }), "{refused}");
+        assert!(matches!(refused, Refusal::LockLost { .. }), "{refused}");
         fences.claim(claim(6, "bob", "r2"), None, None).unwrap();
         let refused = refusal(fences.release(Fence(5)));
-        assert!(matches!(refused, Refusal::Fenced { .. }), "{refused}");
+        assert!(matches!(refused, Refusal::LockLost { .. }), "{refused}");
     }
 
     #[test]
@@ -348,7 +348,7 @@ pub(crate) mod tests {
         ] {
             let refused = refusal(fences.claim(other, None, None));
             assert!(
-                matches!(refused, Refusal::OperationInForce { .. }),
+                matches!(refused, Refusal::OperationInProgress { .. }),
                 "{refused}"
             );
         }
@@ -376,7 +376,10 @@ pub(crate) mod tests {
                     "old lock files go"
                 );
             } else {
-                assert!(matches!(refusal(result), Refusal::OperationInForce { .. }));
+                assert!(matches!(
+                    refusal(result),
+                    Refusal::OperationInProgress { .. }
+                ));
                 assert_eq!(fences.look().unwrap().highest, Fence(1));
             }
         }

@@ -171,7 +171,7 @@ impl Session {
             None => "an operation that has ended".to_owned(),
         };
         if fence < fencing.highest {
-            return Err(Refusal::Fenced {
+            return Err(Refusal::LockLost {
                 token: fence,
                 highest: fencing.highest,
                 holder: holder(),

@@ -64,7 +64,7 @@ pub struct Admitted {
 /// host.
 ///
 /// # Errors
-/// [`Refusal::Fenced`] if this host has received a higher token; [`Refusal::Unpermitted`] if the action changes membership and the request does not
+/// [`Refusal::LockLost`] if this host has received a higher token; [`Refusal::Unpermitted`] if the action changes membership and the request does not
 /// have exactly that change; otherwise the refusals of [`permit`].
 pub fn admit(request: Request, fencing: &Fencing, seen: &Observation) -> Result<Admitted, Refusal> {
     if request.fence < fencing.highest {
@@ -72,7 +72,7 @@ pub fn admit(request: Request, fencing: &Fencing, seen: &Observation) -> Result<
             || "an operation that has ended".to_owned(),
             |claim| claim.operator.to_string(),
         );
-        return Err(Refusal::Fenced {
+        return Err(Refusal::LockLost {
             token: request.fence,
             highest: fencing.highest,
             holder,

@@ -28,7 +28,7 @@ use text::{REPAIR, clients, joined, lines, list, whose_alarm};
 macro_rules! refusals {
     (@accepted accepted) => { true };
     (@accepted) => { false };
-    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(, $accepted:ident)? {
+    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(as $renamed:literal)? $(, $accepted:ident)? {
         $($(#[$field_doc:meta])* $field:ident: $Type:ty,)*
     } => $message:literal $(, $argument:expr)*;)*) => {
         /// Why Quorate does not do something.
@@ -95,9 +95,9 @@ mod tests {
         for code in [
             RefusalCode::WouldLoseQuorum,
             RefusalCode::Missing,
-            RefusalCode::Fenced,
+            RefusalCode::LockLost,
             RefusalCode::DataLost,
-            RefusalCode::NotBlank,
+            RefusalCode::HostNotEmpty,
             RefusalCode::MayStillRun,
             RefusalCode::EvenVoters,
             RefusalCode::NoSuccessor,
@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn names_are_what_serde_writes() {
         for code in RefusalCode::ALL {
-            assert_eq!(serde_json::to_value(code).unwrap(), code.name());
+            assert_eq!(serde_json::to_value(code).unwrap(), code.json_name());
+            assert_eq!(RefusalCode::parse(code.json_name()), Some(*code));
             assert_eq!(RefusalCode::parse(code.name()), Some(*code));
         }
     }
@@ -119,7 +120,7 @@ mod tests {
     #[test]
     fn a_refusal_is_written_with_the_name_of_its_code() {
         for code in RefusalCode::ALL {
-            let bare = serde_json::json!({ "code": code.name() });
+            let bare = serde_json::json!({ "code": code.json_name() });
             let read = serde_json::from_value::<Refusal>(bare).map_err(|error| error.to_string());
             assert!(
                 read.is_err_and(|error| error.contains("missing field")),

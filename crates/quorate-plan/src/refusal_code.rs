@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 macro_rules! codes {
     (@accepted accepted) => { true };
     (@accepted) => { false };
-    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(, $accepted:ident)? {
+    (@first $first:literal $($second:literal)?) => { $first };
+    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(as $renamed:literal)? $(, $accepted:ident)? {
         $($(#[$field_doc:meta])* $field:ident: $Type:ty,)*
     } => $message:literal $(, $argument:expr)*;)*) => {
         /// A refusal's name, as messages, runbooks and `--accept` use it.
@@ -21,14 +22,19 @@ macro_rules! codes {
             /// All codes, in the order of this file.
             pub const ALL: &[Self] = &[$(Self::$Refusal,)*];
 
-            /// The name.
+            /// The name that people read.
             pub fn name(self) -> &'static str {
+                match self { $(Self::$Refusal => codes!(@first $($renamed)? $name),)* }
+            }
+
+            /// The name in JSON. It stays when a refusal is renamed, because scripts compare it.
+            pub fn json_name(self) -> &'static str {
                 match self { $(Self::$Refusal => $name,)* }
             }
 
             /// Its runbook in `docs/runbooks`: the meaning, what to check, what to do, and what to avoid.
             pub fn runbook(self) -> &'static str {
-                match self { $(Self::$Refusal => include_str!(concat!("../../../docs/runbooks/", $name, ".md")),)* }
+                match self { $(Self::$Refusal => include_str!(concat!("../../../docs/runbooks/", codes!(@first $($renamed)? $name), ".md")),)* }
             }
 
             /// Whether an operator can accept it by name, for one node.
@@ -42,9 +48,12 @@ macro_rules! codes {
 refusal_table!(codes);
 
 impl RefusalCode {
-    /// The code with that name.
+    /// The code with that name, which may be the one in JSON.
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|code| code.name() == name)
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|code| code.name() == name || code.json_name() == name)
     }
 }
 

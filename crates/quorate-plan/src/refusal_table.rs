@@ -1,6 +1,7 @@
 //! Every refusal, in one table: its name, whether an operator can accept it, its data and its message. Each has a page, `docs/runbooks/NAME.md`.
 //!
 //! An entry: `Type = "name" { data } => message;`. With `, accepted` after the name, an operator can accept it by name, for its `node`.
+//! A released name never changes in JSON. To rename a refusal for people, write `"name" as "new-name"`, and leave a link at its earlier page.
 //! [`crate::refusal`] generates the refusals, and [`crate::refusal_code`] their names.
 
 macro_rules! refusal_table {
@@ -61,7 +62,7 @@ macro_rules! refusal_table {
     } => "etcd raises {alarm} {}", whose_alarm(*member, *has_left);
 
     /// A host that is to bootstrap a cluster already has data of one.
-    NotBlank = "not-blank" {
+    HostNotEmpty = "not-blank" as "host-not-empty" {
         /// The host.
         node: NodeName,
         /// The data on it.
@@ -69,7 +70,7 @@ macro_rules! refusal_table {
     } => "{node} is to bootstrap the cluster, but has {found}";
 
     /// The bootstrap failed, was repeated once, and failed again.
-    FoundingFailed = "founding-failed" {
+    BootstrapFailed = "founding-failed" as "bootstrap-failed" {
         /// The initial control-plane nodes.
         nodes: BTreeSet<NodeName>,
         /// Those that have no data of the bootstrap.
@@ -247,7 +248,7 @@ macro_rules! refusal_table {
         if what == "kubernetesVersion" && Version::parse(wanted) > Version::parse(is) { ": only `quorate upgrade` changes it" } else { "" };
 
     /// None of the control-plane nodes in the cluster file is a member of the cluster, which has other members.
-    Unnamed = "unnamed" {
+    WrongClusterFile = "unnamed" as "wrong-cluster-file" {
         /// Names of the hosts or members that were found.
         names: BTreeSet<String>,
     } =>
@@ -255,7 +256,7 @@ macro_rules! refusal_table {
         list(names);
 
     /// The request has an old fencing token: another operator took over the lock.
-    Fenced = "fenced" {
+    LockLost = "fenced" as "lock-lost" {
         /// The token of this request.
         token: Fence,
         /// The highest token that this host has received.
@@ -265,7 +266,7 @@ macro_rules! refusal_table {
     } => "{holder} took over the lock: its token is {highest}, this operation has {token}";
 
     /// Another operation is running.
-    OperationInForce = "operation-in-force" {
+    OperationInProgress = "operation-in-force" as "operation-in-progress" {
         /// The operator who runs it.
         holder: String,
         /// Its command.
@@ -275,7 +276,7 @@ macro_rules! refusal_table {
     } => "`{goal}` by {holder} is not finished on {}", list(hosts);
 
     /// The plan changed after it was approved.
-    PlanDeparted = "plan-departed" {
+    PlanChanged = "plan-departed" as "plan-changed" {
         /// The first difference from the approved plan.
         departure: Box<Departure>,
     } => "the plan is not the one that was approved: {departure}";
@@ -415,7 +416,7 @@ macro_rules! refusal_table {
     } => "the cluster file does not name {node}: {edit}";
 
     /// A joining node would run with other settings than the control-plane nodes.
-    JoinerDiffers = "joiner-differs", accepted {
+    JoiningNodeDiffers = "joiner-differs" as "joining-node-differs", accepted {
         /// The host.
         node: NodeName,
         /// All differences.
@@ -480,7 +481,7 @@ macro_rules! refusal_table {
     } => "no conversion was tested with this, so it may stop working:{}", lines(unknowns);
 
     /// A worker does not respond, so it cannot be switched to the endpoint now.
-    WorkerAway = "worker-away", accepted {
+    WorkerUnreachable = "worker-away" as "worker-unreachable", accepted {
         /// The worker.
         node: NodeName,
         /// What was observed of it.
@@ -489,7 +490,7 @@ macro_rules! refusal_table {
         "{node} cannot be switched to the endpoint: {seen}; if you accept this, it is skipped, and a later `quorate convert` switches it";
 
     /// More than one control-plane node votes, so the conversion cannot be rolled back. `remove` can remove nodes one by one.
-    PastReturn = "past-return" {
+    CannotRollBack = "past-return" as "cannot-roll-back" {
         /// Number of voters.
         voters: usize,
     } =>

@@ -59,16 +59,16 @@ fn hosts_must_be_empty() {
     );
     assert_eq!(
         says(&with_b(|facts| facts.founding = bootstrap("a b", false))),
-        "not-blank: b is to bootstrap the cluster, but has a bootstrap on a, b (in progress)"
+        "host-not-empty: b is to bootstrap the cluster, but has a bootstrap on a, b (in progress)"
     );
     assert_eq!(
         says(&with_b(|facts| facts.founding = bootstrap("a b c", true))),
-        "not-blank: b is to bootstrap the cluster, but has a bootstrap on a, b, c (finished)"
+        "host-not-empty: b is to bootstrap the cluster, but has a bootstrap on a, b, c (finished)"
     );
     let data = |wal, marker| with_b(|facts| facts.etcd_data = Seen::now(EtcdData { wal, marker }));
     assert_eq!(
         says(&data(true, None)),
-        "not-blank: b is to bootstrap the cluster, but has etcd data"
+        "host-not-empty: b is to bootstrap the cluster, but has etcd data"
     );
     let marker = Some(MemberMark {
         cluster_id: "c1".into(),
@@ -76,7 +76,7 @@ fn hosts_must_be_empty() {
     });
     assert_eq!(
         says(&data(false, marker)),
-        "not-blank: b is to bootstrap the cluster, but has the marker of an etcd member"
+        "host-not-empty: b is to bootstrap the cluster, but has the marker of an etcd member"
     );
     let authority = with_b(|facts| {
         facts.pki = Seen::now(Pki {
@@ -86,7 +86,7 @@ fn hosts_must_be_empty() {
     });
     assert_eq!(
         says(&authority),
-        "not-blank: b is to bootstrap the cluster, but has certificate authorities"
+        "host-not-empty: b is to bootstrap the cluster, but has certificate authorities"
     );
     let manifest = with_b(|facts| {
         let manifest = Manifest {
@@ -100,7 +100,7 @@ fn hosts_must_be_empty() {
     });
     assert_eq!(
         says(&manifest),
-        "not-blank: b is to bootstrap the cluster, but has an etcd manifest"
+        "host-not-empty: b is to bootstrap the cluster, but has an etcd manifest"
     );
 }
 

@@ -1,6 +1,6 @@
-//! Keys and values of the cluster file that have an earlier name too.
+//! Keys and values of the cluster file, and refusals, that have an earlier name too.
 
-use quorate_plan::{Spec, diagnostic::Code, spec::parse};
+use quorate_plan::{Acceptance, Refusal, Spec, diagnostic::Code, spec::parse};
 
 fn read(on: &str, keys: &str) -> Result<Spec, Vec<Code>> {
     let text = format!(
@@ -30,4 +30,21 @@ fn both_names_mean_the_same() {
 fn both_keys_together_are_refused() {
     let found = read("controlPlane", "bootstrap: serial, bringUp: together");
     assert_eq!(found.unwrap_err(), [Code::NoMeaning]);
+}
+
+#[test]
+fn a_renamed_refusal_keeps_its_code_in_json() {
+    let refusal = Refusal::CannotRollBack { voters: 3 };
+    let written = serde_json::json!({ "code": "past-return", "voters": 3 });
+    assert_eq!(refusal.code().to_string(), "cannot-roll-back");
+    assert_eq!(serde_json::to_value(&refusal).unwrap(), written);
+    assert_eq!(serde_json::from_value::<Refusal>(written).unwrap(), refusal);
+}
+
+#[test]
+fn a_risk_is_accepted_under_both_names() {
+    let now: Acceptance = "worker-unreachable=w-1".parse().unwrap();
+    let earlier: Acceptance = "worker-away=w-1".parse().unwrap();
+    assert_eq!(now, earlier);
+    assert_eq!(serde_json::to_value(now).unwrap()["risk"], "worker-away");
 }

@@ -63,7 +63,7 @@ fn the_disk_of_a_member_is_not_taken_over() {
     );
     assert_eq!(
         judged("a. b. c.", earlier()),
-        "not-blank: d is to bootstrap the cluster, but has the etcd disk of an earlier machine, which may contain a member's data"
+        "host-not-empty: d is to bootstrap the cluster, but has the etcd disk of an earlier machine, which may contain a member's data"
     );
     let unseen = asked(take(), &seen("a+ b+ c+"));
     assert_eq!(unseen, "missing: host d was not checked");

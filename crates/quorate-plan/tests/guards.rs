@@ -164,7 +164,7 @@ fn removing_a_member() {
     check(
         "a+ b+ c+ d=",
         "remove c then d",
-        "plan-departed: the plan is not the one that was approved: `Join d before the healthy member c1 leaves`",
+        "plan-changed: the plan is not the one that was approved: `Join d before the healthy member c1 leaves`",
     );
     check("a+ b+ c! d=", "remove c then d", "allowed");
     check("a+ b+ c+", "remove c then c", "allowed");
@@ -274,14 +274,14 @@ fn a_host_admits_by_fence_and_guard() {
         request(guarded(), None, 4),
         5,
         "a+",
-        "fenced: an operation that has ended took over the lock: its token is 5, this operation has 4",
+        "lock-lost: an operation that has ended took over the lock: its token is 5, this operation has 4",
     );
     // The fencing token is checked first, whatever the guard would decide.
     admits(
         request(learner(), add("b"), 4),
         5,
         "a+ b.",
-        "fenced: an operation that has ended took over the lock: its token is 5, this operation has 4",
+        "lock-lost: an operation that has ended took over the lock: its token is 5, this operation has 4",
     );
     admits(
         request(learner(), None, 5),
@@ -468,7 +468,7 @@ fn a_founding_goes_on_without_who_was_made_anew() {
     ]);
     assert_eq!(
         says(&foreign, "found a b c"),
-        "not-blank: c is to bootstrap the cluster, but has etcd data"
+        "host-not-empty: c is to bootstrap the cluster, but has etcd data"
     );
     foreign.hosts.insert(
         node("a"),
@@ -511,7 +511,7 @@ fn a_founding_is_begun_again_once() {
             ("b", false, Some(1)),
             ("c", false, None)
         ]),
-        "founding-failed: the bootstrap on a, b, c failed twice: 2 of 3 nodes have no data of it (b, c)"
+        "bootstrap-failed: the bootstrap on a, b, c failed twice: 2 of 3 nodes have no data of it (b, c)"
     );
     assert_eq!(
         asked(aside("a b"), 5, &begun(&one)),
@@ -529,7 +529,7 @@ fn a_founding_is_begun_again_once() {
     }
     assert_eq!(
         asked(aside("a b c"), 5, &served),
-        "not-blank: a is to bootstrap the cluster, but has the marker of an etcd member, whose cluster may have served"
+        "host-not-empty: a is to bootstrap the cluster, but has the marker of an etcd member, whose cluster may have served"
     );
     let mut unseen = begun(&one);
     unseen.hosts.remove(&node("c"));

@@ -459,20 +459,20 @@ fn a_joiner_is_compared_before_it_is_added() {
     });
     assert_eq!(
         says(&flag, &add, &[]),
-        "joiner-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: --auto-compaction-mode: revision on the new node, nothing on the control-plane nodes"
+        "joining-node-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: --auto-compaction-mode: revision on the new node, nothing on the control-plane nodes"
     );
-    assert_eq!(says(&flag, &add, &["joiner-differs=d"]), "allowed");
+    assert_eq!(says(&flag, &add, &["joining-node-differs=d"]), "allowed");
     let image = spoil(|manifest| manifest.image = "etcd:other".into());
     assert_eq!(
         says(&image, &add, &[]),
-        "joiner-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: image: etcd:other on the new node, etcd on the control-plane nodes"
+        "joining-node-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: image: etcd:other on the new node, etcd on the control-plane nodes"
     );
     let mount = spoil(|manifest| {
         manifest.mounts.insert("/etc/kubernetes/enc".into());
     });
     assert_eq!(
         says(&mount, &add, &[]),
-        "joiner-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: mount /etc/kubernetes/enc: there on the new node, nothing on the control-plane nodes"
+        "joining-node-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: mount /etc/kubernetes/enc: there on the new node, nothing on the control-plane nodes"
     );
     let mut file = spoil(|manifest| {
         let path = "/etc/kubernetes/encryption.yaml".to_owned();
@@ -488,7 +488,7 @@ fn a_joiner_is_compared_before_it_is_added() {
     }
     assert_eq!(
         says(&file, &add, &[]),
-        "joiner-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: file /etc/kubernetes/encryption.yaml: missing on the new node, 0123abcd on the control-plane nodes"
+        "joining-node-differs: d would run with other settings than the control-plane nodes:\netcd.yaml: file /etc/kubernetes/encryption.yaml: missing on the new node, 0123abcd on the control-plane nodes"
     );
     // Names, addresses, the arguments of the first start and the distribution's mounts may differ between hosts.
     let own = spoil(|manifest| {

@@ -174,7 +174,9 @@ async fn a_conversion_without_a_worker_is_followed() {
     let mut situation = somebody_elses(None);
     situation.world.power_off(&node("w-2"));
     situation.world.settle();
-    let accepted = "worker-away=w-2".parse().expect("it can be accepted");
+    let accepted = "worker-unreachable=w-2"
+        .parse()
+        .expect("it can be accepted");
     situation.intent.accepted = [accepted].into();
     let (_, run) = run(&situation, Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());

@@ -157,7 +157,7 @@ fn what_can_be_accepted_is_accepted_for_one_host() {
     );
     for never in [
         "would-lose-quorum=cp-2",
-        "not-blank=cp-2",
+        "host-not-empty=cp-2",
         "missing=cp-2",
         "unfit-host",
     ] {
@@ -410,7 +410,7 @@ fn hosts_that_are_not_blank() {
             assert_eq!(
                 old(bring_up, name),
                 format!(
-                    "refused (not-blank): {name} is to bootstrap the cluster, but has etcd data\n"
+                    "refused (host-not-empty): {name} is to bootstrap the cluster, but has etcd data\n"
                 ),
                 "{bring_up:?}"
             );
@@ -440,7 +440,7 @@ fn hosts_that_are_not_blank() {
     });
     assert_eq!(
         said(&world, &three),
-        "refused (not-blank): cp-3 is to bootstrap the cluster, but has etcd data of a cluster it is not a member of\n"
+        "refused (host-not-empty): cp-3 is to bootstrap the cluster, but has etcd data of a cluster it is not a member of\n"
     );
 }
 
@@ -451,7 +451,7 @@ fn authorities_of_others() {
     });
     assert_eq!(
         founder,
-        "refused (not-blank): cp-2 is to bootstrap the cluster, but has certificate authorities\n"
+        "refused (host-not-empty): cp-2 is to bootstrap the cluster, but has certificate authorities\n"
     );
     let single = Cluster {
         masters: 1,

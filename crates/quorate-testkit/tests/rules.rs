@@ -466,7 +466,7 @@ fn hosts_act_only_for_the_operation_in_force() {
     // While the operator is connected, no other operator can take over. Afterwards, another one can.
     assert!(matches!(
         world.claim(&cp(1), &claim(2, 2)),
-        Err(ActError::Refused(refusal)) if refusal.code().name() == "operation-in-force"
+        Err(ActError::Refused(refusal)) if refusal.code().name() == "operation-in-progress"
     ));
     world.machine_mut(&cp(1)).memory.connected = false;
     world
@@ -474,15 +474,15 @@ fn hosts_act_only_for_the_operation_in_force() {
         .expect("nobody is at it any more");
     assert!(matches!(
         world.accept(&cp(1), &one),
-        Err(ActError::Refused(refusal)) if refusal.code().name() == "fenced"
+        Err(ActError::Refused(refusal)) if refusal.code().name() == "lock-lost"
     ));
     assert!(matches!(
         world.claim(&cp(1), &claim(1, 1)),
-        Err(ActError::Refused(refusal)) if refusal.code().name() == "fenced"
+        Err(ActError::Refused(refusal)) if refusal.code().name() == "lock-lost"
     ));
     assert!(matches!(
         world.release(&cp(1), Fence(1)),
-        Err(ActError::Refused(refusal)) if refusal.code().name() == "fenced"
+        Err(ActError::Refused(refusal)) if refusal.code().name() == "lock-lost"
     ));
     assert!(world.accept(&cp(1), &two).is_err(), "it carries no mark");
     world.release(&cp(1), Fence(2)).expect("its own");

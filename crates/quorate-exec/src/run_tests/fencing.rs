@@ -93,7 +93,7 @@ async fn of_two_who_come_at_once_one_has_it() {
         };
         assert_eq!(held.acknowledged(), nodes.clone().into());
         assert!(
-            matches!(refused[..], [Refusal::Fenced { .. }]),
+            matches!(refused[..], [Refusal::LockLost { .. }]),
             "{refused:?}"
         );
         assert!(!fake.log().iter().any(|line| line.contains("released")));
@@ -182,7 +182,7 @@ async fn whoever_is_outranked_does_nothing_more() {
     assert!(
         matches!(
             refusals[..],
-            [Refusal::Fenced {
+            [Refusal::LockLost {
                 token: Fence(1),
                 highest: Fence(9),
                 ..
@@ -312,5 +312,5 @@ async fn before_the_cloud_is_asked_a_majority_confirms_the_fence_and_nobody_deni
     };
     fake.set_fencing(&node("cp-3"), outranked);
     let said = confirm().await.unwrap_err();
-    assert!(said.starts_with("fenced: "), "{said}");
+    assert!(said.starts_with("lock-lost: "), "{said}");
 }

@@ -261,7 +261,7 @@ impl Hosts for &Fake {
         if claim.fence <= before.highest && before.claim.as_ref() != Some(claim) {
             return Err(HostError::Refused {
                 node: on.clone(),
-                refusal: Box::new(Refusal::Fenced {
+                refusal: Box::new(Refusal::LockLost {
                     token: claim.fence,
                     highest: before.highest,
                     holder: "somebody".into(),
@@ -344,7 +344,7 @@ impl Hosts for &Fake {
         if fencing.highest != request.fence {
             return Err(HostError::Refused {
                 node: on.clone(),
-                refusal: Box::new(Refusal::Fenced {
+                refusal: Box::new(Refusal::LockLost {
                     token: request.fence,
                     highest: fencing.highest,
                     holder: "somebody".into(),

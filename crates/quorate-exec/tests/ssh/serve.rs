@@ -63,7 +63,7 @@ pub fn serve() {
                     connected: false,
                 })));
             }
-            Call::Release(fence) => answer(&Answer::Refused(Box::new(Refusal::Fenced {
+            Call::Release(fence) => answer(&Answer::Refused(Box::new(Refusal::LockLost {
                 token: fence,
                 highest: held,
                 holder: "somebody".into(),

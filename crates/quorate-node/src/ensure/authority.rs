@@ -55,7 +55,7 @@ impl Act for state::Authority {
 fn note(work: &Work<'_>, founding: &Founding) -> Result<(), ActionError> {
     match facts::founding(work.paths)? {
         Some(there) if there.nodes == founding.nodes => Ok(()),
-        Some(there) => Err(Refusal::NotBlank {
+        Some(there) => Err(Refusal::HostNotEmpty {
             node: work.node.clone(),
             found: format!("a bootstrap on {:?}", there.nodes),
         }

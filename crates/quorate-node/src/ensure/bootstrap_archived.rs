@@ -27,7 +27,7 @@ impl Act for state::BootstrapArchived {
 /// Whether the recorded bootstrap is the failed one, and not already the restarted one.
 fn is_own(paths: &Paths, node: &NodeName, founding: &Founding) -> Result<bool, ActionError> {
     let refuse = |found: String| {
-        Err(Refusal::NotBlank {
+        Err(Refusal::HostNotEmpty {
             node: node.clone(),
             found,
         }

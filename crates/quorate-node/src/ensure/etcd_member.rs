@@ -90,7 +90,7 @@ fn founder(work: &Work<'_>, founders: &BTreeSet<Peer>) -> Result<Option<Start>, 
         } else {
             "no bootstrap of these hosts in progress"
         };
-        return Err(Refusal::NotBlank {
+        return Err(Refusal::HostNotEmpty {
             node: work.node.clone(),
             found: found.to_owned(),
         }

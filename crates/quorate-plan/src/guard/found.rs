@@ -31,7 +31,7 @@ pub(super) fn judge(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result
                     "in progress"
                 }
             );
-            return Err(Refusal::NotBlank {
+            return Err(Refusal::HostNotEmpty {
                 node: node.clone(),
                 found,
             });
@@ -53,7 +53,7 @@ pub(super) fn judge(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result
             None
         };
         if let Some(found) = found {
-            return Err(Refusal::NotBlank {
+            return Err(Refusal::HostNotEmpty {
                 node: node.clone(),
                 found: found.into(),
             });
@@ -66,7 +66,7 @@ pub(super) fn judge(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result
 /// sent to the cluster, and the bootstrap was not restarted before.
 ///
 /// # Errors
-/// [`Refusal::NotBlank`] if the cluster may have served clients, [`Refusal::FoundingFailed`] the second time, [`Refusal::WouldLoseQuorum`] if a
+/// [`Refusal::HostNotEmpty`] if the cluster may have served clients, [`Refusal::BootstrapFailed`] the second time, [`Refusal::WouldLoseQuorum`] if a
 /// majority still has its data, [`Missing`].
 pub(crate) fn restartable(
     seen: &Observation,
@@ -78,7 +78,7 @@ pub(crate) fn restartable(
         let facts = fresh(seen, node)?;
         // A host gets its marker before any client is sent to a control-plane node. Without a marker, the cluster has confirmed no write to a client.
         if facts.etcd_data.get()?.marker.is_some() {
-            return Err(Refusal::NotBlank {
+            return Err(Refusal::HostNotEmpty {
                 node: node.clone(),
                 found: "the marker of an etcd member, whose cluster may have served".into(),
             });
@@ -90,7 +90,7 @@ pub(crate) fn restartable(
         }
     }
     if again {
-        return Err(Refusal::FoundingFailed {
+        return Err(Refusal::BootstrapFailed {
             nodes: founders.clone(),
             lost: founders.difference(&with_data).cloned().collect(),
         });

@@ -38,7 +38,7 @@ pub(crate) fn like_the_masters(
     if differences.is_empty() {
         return Ok(());
     }
-    let differs = Refusal::JoinerDiffers {
+    let differs = Refusal::JoiningNodeDiffers {
         node: node.clone(),
         differences,
     };

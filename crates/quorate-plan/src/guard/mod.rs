@@ -126,7 +126,7 @@ pub(crate) fn resettable(seen: &Observation, node: &Peer) -> Result<(), Refusal>
 /// Quorate archives the data. That must not happen to the data of a current member, or to the last copy of a cluster that does not run.
 ///
 /// # Errors
-/// [`Refusal::StillMember`]; [`Refusal::NotBlank`] if no etcd runs that could report its members; [`Refusal::Missing`] if the disk was not observed.
+/// [`Refusal::StillMember`]; [`Refusal::HostNotEmpty`] if no etcd runs that could report its members; [`Refusal::Missing`] if the disk was not observed.
 pub(crate) fn volume_of_nobody(seen: &Observation, node: &Peer) -> Result<(), Refusal> {
     match seen.host(&node.name)?.etcd_volume.get()? {
         Some(EtcdVolume {
@@ -138,7 +138,7 @@ pub(crate) fn volume_of_nobody(seen: &Observation, node: &Peer) -> Result<(), Re
     let quorum = match quorum(seen) {
         Ok(quorum) => quorum,
         Err(_) => {
-            return Err(Refusal::NotBlank {
+            return Err(Refusal::HostNotEmpty {
                 node: node.name.clone(),
                 found: EARLIER_VOLUME.into(),
             });

@@ -38,7 +38,7 @@ pub(super) fn judge(
     // The plan removes this member first because it was unhealthy or dead. Now it is healthy again, so its replacement has to join before it is
     // removed.
     if quorum.healthy.contains(&leaving) {
-        return Err(Refusal::PlanDeparted {
+        return Err(Refusal::PlanChanged {
             departure: Box::new(Departure {
                 stage: format!("Join {next} before the healthy member {leaving} leaves"),
                 step: None,

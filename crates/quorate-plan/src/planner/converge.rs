@@ -484,7 +484,7 @@ impl<'a> Convergence<'a> {
         // Data that an earlier stage archives is no obstacle.
         if !draft.unmade.contains(node) && !is_member && self.seen.host(node)?.etcd_data.get()?.wal
         {
-            return Err(Refusal::NotBlank {
+            return Err(Refusal::HostNotEmpty {
                 node: node.clone(),
                 found: "etcd data of a cluster it is not a member of".into(),
             });

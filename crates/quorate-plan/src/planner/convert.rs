@@ -44,7 +44,7 @@ pub(super) fn plan(intent: &Intent, seen: &Observation, pause_after: Option<Land
     }
     for (node, missing) in away {
         let seen = missing.to_string();
-        let refusal = Refusal::WorkerAway { node, seen };
+        let refusal = Refusal::WorkerUnreachable { node, seen };
         if !refusal.accepted(&intent.accepted) {
             draft.refuse(refusal);
         }

@@ -299,7 +299,7 @@ impl<'a> Restoration<'a> {
         if differences.is_empty() {
             return Ok(());
         }
-        let differs = Refusal::JoinerDiffers {
+        let differs = Refusal::JoiningNodeDiffers {
             node: node.clone(),
             differences,
         };

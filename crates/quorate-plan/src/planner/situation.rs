@@ -142,7 +142,7 @@ pub(super) fn settings(
 /// The bootstrap that is in progress, or the one that a cluster of empty hosts begins with. `None`: the cluster exists.
 ///
 /// # Errors
-/// [`Refusal::Unnamed`] if a control-plane node that left the file has etcd data, [`Missing`] if a host was not observed.
+/// [`Refusal::WrongClusterFile`] if a control-plane node that left the file has etcd data, [`Missing`] if a host was not observed.
 pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Founding>, Refusal> {
     let spec = &intent.spec;
     let mut blank = true;
@@ -181,7 +181,7 @@ pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Fou
         }
     }
     if !left.is_empty() {
-        return Err(Refusal::Unnamed { names: left });
+        return Err(Refusal::WrongClusterFile { names: left });
     }
     let nodes = match spec.bring_up {
         BringUp::Together => spec.control_plane.keys().cloned().collect(),
@@ -194,7 +194,7 @@ pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Fou
 /// with members to remove.
 ///
 /// # Errors
-/// [`Refusal::NotBlank`] if etcd has no quorum: the missing host may be the one that the quorum needs.
+/// [`Refusal::HostNotEmpty`] if etcd has no quorum: the missing host may be the one that the quorum needs.
 fn in_progress(
     spec: &Spec,
     seen: &Observation,
@@ -209,7 +209,7 @@ fn in_progress(
         return Ok(None);
     }
     let names: Vec<&str> = founding.nodes.iter().map(NodeName::as_str).collect();
-    Err(Refusal::NotBlank {
+    Err(Refusal::HostNotEmpty {
         node: node.clone(),
         found: format!("an unfinished bootstrap on {}", names.join(", ")),
     })
@@ -218,7 +218,7 @@ fn in_progress(
 /// Control-plane nodes that vote.
 ///
 /// # Errors
-/// [`Refusal::Unnamed`] if no control-plane node in the file votes, [`Refusal::NotBlank`] if a host has data but no etcd runs, [`Missing`] if the
+/// [`Refusal::WrongClusterFile`] if no control-plane node in the file votes, [`Refusal::HostNotEmpty`] if a host has data but no etcd runs, [`Missing`] if the
 /// members are unknown.
 pub(super) fn voters(
     spec: &Spec,
@@ -257,7 +257,7 @@ pub(super) fn voters(
     if unnamed.is_empty() || (founding.is_none() && !voters.is_empty()) {
         Ok(voters)
     } else {
-        Err(Refusal::Unnamed { names: unnamed })
+        Err(Refusal::WrongClusterFile { names: unnamed })
     }
 }
 
@@ -279,7 +279,7 @@ fn not_blank(spec: &Spec, seen: &Observation) -> Result<Refusal, Missing> {
             (None, false) if earlier_volume(facts)? => EARLIER_VOLUME.into(),
             (None, false) => continue,
         };
-        return Ok(Refusal::NotBlank {
+        return Ok(Refusal::HostNotEmpty {
             node: node.clone(),
             found,
         });

@@ -104,12 +104,12 @@ fn draft_way_back(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Res
 }
 
 /// # Errors
-/// [`Refusal::PastReturn`] if more than one control-plane node votes, [`Refusal::LearnerPresent`] if another one is about to.
+/// [`Refusal::CannotRollBack`] if more than one control-plane node votes, [`Refusal::LearnerPresent`] if another one is about to.
 fn one_master(seen: &Observation) -> Result<(), Refusal> {
     let quorum = Quorum::of(seen)?.ok_or_else(|| Missing::not_looked("a running etcd"))?;
     let voters = quorum.voter_count();
     if voters > 1 {
-        return Err(Refusal::PastReturn { voters });
+        return Err(Refusal::CannotRollBack { voters });
     }
     match quorum.members.iter().find(|(_, member)| member.learner) {
         Some((id, member)) => Err(Refusal::LearnerPresent {

@@ -90,7 +90,7 @@ pub(super) fn founded_by_its_owner(
     }
     // If these workers are off, the operator has accepted that by name.
     for accepted in &intent.accepted {
-        if accepted.risk == RefusalCode::WorkerAway && !asked(approved, &accepted.node) {
+        if accepted.risk == RefusalCode::WorkerUnreachable && !asked(approved, &accepted.node) {
             world.power_off(&accepted.node);
         }
     }

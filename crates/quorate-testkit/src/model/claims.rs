@@ -184,7 +184,7 @@ impl Seam for Gates<'_> {
             });
         }
         if refused.has(slot) {
-            let refusal = Refusal::Fenced {
+            let refusal = Refusal::LockLost {
                 token: claim.fence,
                 highest: claim.fence.next(),
                 holder: "another".into(),

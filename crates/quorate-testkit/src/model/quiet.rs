@@ -265,7 +265,7 @@ impl Rules {
 fn is_named(code: RefusalCode, state: &State) -> bool {
     match code {
         RefusalCode::Missing => state.lost(),
-        RefusalCode::PlanDeparted | RefusalCode::UnsoundPlan => false,
+        RefusalCode::PlanChanged | RefusalCode::UnsoundPlan => false,
         _ => true,
     }
 }

@@ -67,7 +67,7 @@ impl World {
                 let own = (&held.operator.user, &held.operator.machine)
                     == (&claim.operator.user, &claim.operator.machine);
                 if fencing.connected || !(own || held.intent.is_the_same_as(&claim.intent)) {
-                    return Err(Refusal::OperationInForce {
+                    return Err(Refusal::OperationInProgress {
                         holder: held.operator.to_string(),
                         goal: held.intent.goal.to_string(),
                         hosts: [node.clone()].into(),
@@ -117,7 +117,7 @@ impl World {
     }
 
     pub(super) fn outranked(fencing: &Fencing, token: Fence) -> Refusal {
-        Refusal::Fenced {
+        Refusal::LockLost {
             token,
             highest: fencing.highest,
             holder: fencing.claim.as_ref().map_or_else(

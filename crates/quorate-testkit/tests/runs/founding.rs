@@ -191,7 +191,7 @@ async fn a_founding_begins_again_once() {
     let run = apply(&shared, &intent, operator(2), Script::none()).await;
     assert_eq!(
         run.text(),
-        "refused (founding-failed): the bootstrap on cp-1, cp-2, cp-3 failed twice: \
+        "refused (bootstrap-failed): the bootstrap on cp-1, cp-2, cp-3 failed twice: \
          2 of 3 nodes have no data of it (cp-2, cp-3)"
     );
     assert_eq!(run.effects, 0, "{name}");

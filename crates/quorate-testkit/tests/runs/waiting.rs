@@ -37,7 +37,7 @@ async fn a_difference_in_a_manifest_is_refused_at_once() {
     let Verdict::Refused { refusals } = &verdict else {
         panic!("{}", render::verdict(&verdict))
     };
-    assert_eq!(refusals[0].code(), RefusalCode::JoinerDiffers);
+    assert_eq!(refusals[0].code(), RefusalCode::JoiningNodeDiffers);
     assert!(stood.get().elapsed() < Duration::from_secs(3));
     let waits = |event: &Event| matches!(event, Event::Waiting { .. });
     assert!(!told.iter().any(waits), "{told:?}");

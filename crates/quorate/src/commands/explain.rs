@@ -1,5 +1,5 @@
 //! `quorate explain`: prints the page about an error in the cluster file (`Q0102`), a refusal (`would-lose-quorum`) or a lint finding
-//! (`master-stopped`).
+//! (`control-plane-node-stopped`).
 
 use clap::Args;
 use quorate_infra::Code as Found;

@@ -36,6 +36,7 @@ mod tests {
     fn a_name_means_one_thing() {
         for code in quorate_infra::Code::ALL {
             assert_eq!(RefusalCode::parse(code.name()), None, "{code}");
+            assert_eq!(RefusalCode::parse(code.json_name()), None, "{code}");
         }
     }
 
@@ -45,6 +46,7 @@ mod tests {
             let page = code.runbook();
             assert!(page.starts_with("# "), "{code}");
             assert!(page.contains(&format!("`{code}`")), "{code}");
+            assert!(page.contains(&format!("`{}`", code.json_name())), "{code}");
         }
     }
 }

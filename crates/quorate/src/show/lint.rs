@@ -121,7 +121,10 @@ mod tests {
         let mut findings = vec![finding(Code::ProtectionLifted, Severity::Warning); 300];
         findings.push(finding(Code::MasterDestroyed, Severity::Error));
         let shown = text(&Report::new("plan", &findings), Paint::default());
-        assert!(shown.starts_with("error[master-destroyed]"), "{shown}");
+        assert!(
+            shown.starts_with("error[control-plane-node-destroyed]"),
+            "{shown}"
+        );
         assert_eq!(shown.lines().count(), 4 * FINDINGS_SHOWN_MAX + 2);
         let end =
             "protection-lifted: 281 more, which `-o json` names\nplan: 1 error, 300 warnings\n";

@@ -19,6 +19,14 @@ pub fn text(refusal: &Refusal, paint: Paint) -> String {
             paint.paint(Style::Bold, "hint:")
         );
     }
+    // A script that searches the output for the earlier name still finds it.
+    if code.json_name() != code.name() {
+        out += &format!(
+            "    {} its code in JSON is `{}`\n",
+            paint.paint(Style::Bold, "note:"),
+            code.json_name()
+        );
+    }
     out
 }
 

@@ -124,10 +124,10 @@ fn where_no_cluster_is_known_nothing_happens_to_a_master() {
     let made = Made::new();
     made.plans(&[created("cp-4"), ended("cp-2", 12)], false);
     made.run("infra plan -f made.yaml --out saved")
-        .is(3, &["error[master-destroyed]"]);
+        .is(3, &["error[control-plane-node-destroyed]"]);
     assert!(!made.at("saved").exists());
     made.run("infra apply -f made.yaml --yes")
-        .is(3, &["error[master-destroyed]"]);
+        .is(3, &["error[control-plane-node-destroyed]"]);
     assert!(!made.asked().contains(&"apply".to_owned()));
     assert_eq!(made.left(), [""; 0]);
 }

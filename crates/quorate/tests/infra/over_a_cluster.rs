@@ -84,33 +84,35 @@ async fn the_guard_has_the_word_about_masters() {
 
     // A machine with an etcd member must not be destroyed. One without a member may be.
     made.plans(&[ended("cp-2", 12)], true);
-    run(&&lab, &lab.directory, plan)
-        .await
-        .is(3, &["error[master-destroyed]", "10.0.0.12 is member"]);
+    run(&&lab, &lab.directory, plan).await.is(
+        3,
+        &["error[control-plane-node-destroyed]", "10.0.0.12 is member"],
+    );
     run(
         &&lab,
         &lab.directory,
         "quorate infra apply --yes -f @/made.yaml",
     )
     .await
-    .is(3, &["error[master-destroyed]"]);
+    .is(3, &["error[control-plane-node-destroyed]"]);
     made.plans(&[created("cp-4"), ended("cp-9", 19)], true);
     run(&&lab, &lab.directory, plan).await.is(0, &["0 errors"]);
 
     // One control-plane node may stop if the others keep the majority. Two may not.
     made.plans(&[stopped("cp-2", 12)], true);
-    run(&&lab, &lab.directory, plan)
-        .await
-        .is(0, &["warning[master-stopped]", "keep the majority"]);
+    run(&&lab, &lab.directory, plan).await.is(
+        0,
+        &["warning[control-plane-node-stopped]", "keep the majority"],
+    );
     made.plans(&[stopped("cp-2", 12), stopped("cp-3", 13)], true);
     run(&&lab, &lab.directory, plan)
         .await
-        .is(3, &["error[masters-together]"]);
+        .is(3, &["error[several-control-plane-nodes]"]);
     made.plans(&[stopped("cp-2", 12)], true);
     lab.shared.change(|world| world.power_off(&node("cp-3")));
     run(&&lab, &lab.directory, plan)
         .await
-        .is(3, &["error[master-stopped]"]);
+        .is(3, &["error[control-plane-node-stopped]"]);
     assert!(!made.asked().contains(&"apply".to_owned()));
 
     // The etcd members are unknown, so any machine may have one, and none may be destroyed.
@@ -229,7 +231,13 @@ async fn it_is_looked_at_again_right_before() {
         "quorate infra apply --yes -f @/made.yaml",
     )
     .await;
-    let seen = seen.is(3, &["warning[master-stopped]", "error[master-stopped]"]);
+    let seen = seen.is(
+        3,
+        &[
+            "warning[control-plane-node-stopped]",
+            "error[control-plane-node-stopped]",
+        ],
+    );
     assert!(!made.asked().contains(&"apply".to_owned()), "{}", seen.err);
     assert_eq!(dying.looks.get(), 2);
 }

@@ -3,7 +3,7 @@
 
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
 use quorate::{args::Cli, exit::Exit};
-use quorate_plan::{diagnostic::Code, spec};
+use quorate_plan::{diagnostic::Code, refusal::RefusalCode, spec};
 use serde_json::Value;
 
 use super::text;
@@ -74,6 +74,21 @@ async fn error_codes_are_explained() {
     for code in text("error-codes.txt").lines() {
         let seen = run(&lab, &format!("quorate explain {code}"), String::new()).await;
         assert!(seen.starts_with("[exit 0]"), "{code}: {seen}");
+    }
+}
+
+/// Scripts compare the codes in JSON, and alerts link to the runbooks.
+#[test]
+fn error_codes_are_written_as_before() {
+    let runbooks = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/runbooks");
+    for name in text("error-codes.txt").lines() {
+        if let Some(code) = RefusalCode::parse(name) {
+            assert_eq!(serde_json::to_value(code).unwrap(), name);
+            assert!(runbooks.join(format!("{name}.md")).is_file(), "{name}");
+        }
+        if let Some(code) = quorate_infra::Code::parse(name) {
+            assert_eq!(serde_json::to_value(code).unwrap(), name);
+        }
     }
 }
 

@@ -38,7 +38,7 @@ impl Begun {
     /// Judges the bootstrap that is in progress or about to begin.
     ///
     /// # Errors
-    /// [`Refusal::FoundingFailed`] if it was restarted before; [`Missing`] if an initial member was not observed.
+    /// [`Refusal::BootstrapFailed`] if it was restarted before; [`Missing`] if an initial member was not observed.
     pub(super) fn of(seen: &Observation, founding: Option<Founding>) -> Result<Self, Refusal> {
         let Some(mut founding) = founding else {
             return Ok(Self::default());

@@ -192,7 +192,7 @@ pub(super) fn notes(foreign: &Foreign<'_>) -> Result<Vec<Note>, Refusal> {
             note(
                 "proxy",
                 format!(
-                    "{name} of kube-apiserver contains a password, which Quorate does not copy: accept `joiner-differs` for new control-plane nodes, and add it to their manifests"
+                    "{name} of kube-apiserver contains a password, which Quorate does not copy: accept `joining-node-differs` for new control-plane nodes, and add it to their manifests"
                 ),
             );
         }

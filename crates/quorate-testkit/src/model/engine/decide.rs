@@ -157,7 +157,7 @@ impl Engine {
                 Ok(Some(stage)) => Judged::Stage(self.stages.put(Arc::new(stage.clone()))),
                 Err(Hold::More(_)) => Judged::More,
                 Err(Hold::Waiting(_)) => Judged::Trouble(None),
-                Err(Hold::Departed(_)) => Judged::Trouble(Some(RefusalCode::PlanDeparted)),
+                Err(Hold::Departed(_)) => Judged::Trouble(Some(RefusalCode::PlanChanged)),
                 Err(Hold::Refused(refused)) => Judged::Trouble(refused.first().map(Refusal::code)),
             }
         })
