@@ -6,7 +6,7 @@
   when: quorate_index < quorate_requests[inventory_hostname] | default([]) | length
   vars:
     quorate_asked: "{{ quorate_requests[inventory_hostname][quorate_index] }}"
-    # The observations are the same for all hosts, so `quorate requests` prints them once. In check mode no request is passed to a host.
+    # The observations are the same for all hosts, so `quorate step next` prints them once. In check mode no request is passed to a host.
     quorate_step: >-
       {{ quorate_asked | combine({'carried': quorate_asked.carried | combine({'testimony': quorate_testimony})})
          if quorate_asked.carried is defined and quorate_testimony | default({}) else quorate_asked }}

@@ -1,7 +1,7 @@
 ---
 - name: Get all pending steps
   ansible.builtin.command:
-    argv: "{{ [quorate_bin, 'requests', '-f', quorate_file] + quorate_goal + quorate_accept }}"
+    argv: "{{ [quorate_bin, 'step', 'next', '-f', quorate_file] + quorate_goal + quorate_accept }}"
   delegate_to: localhost
   run_once: true
   become: false

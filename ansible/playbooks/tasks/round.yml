@@ -1,7 +1,7 @@
 ---
 - name: Get the next steps
   ansible.builtin.command:
-    argv: ["{{ quorate_bin }}", requests, "{{ quorate_place.path }}/fence", --testimony-once]
+    argv: ["{{ quorate_bin }}", step, next, "{{ quorate_place.path }}/fence", --testimony-once]
   delegate_to: localhost
   run_once: true
   become: false
@@ -45,7 +45,7 @@
 # Registers and deregisters targets of a cloud load balancer, which no host can do.
 - name: Run the provider's steps
   ansible.builtin.command:
-    argv: ["{{ quorate_bin }}", provide, "{{ quorate_place.path }}/fence", -o, json]
+    argv: ["{{ quorate_bin }}", step, targets, "{{ quorate_place.path }}/fence", -o, json]
   delegate_to: localhost
   run_once: true
   become: false

@@ -8,7 +8,7 @@ module: node
 short_description: Send one request to the quorate binary on a host
 version_added: 0.1.0
 description:
-  - Sends a request from C(quorate requests) on the controller to C(quorate node run) on the host, and returns the result.
+  - Sends a request from C(quorate step next) on the controller to C(quorate node run) on the host, and returns the result.
   - The host checks the current state first. It refuses a request that would break the etcd quorum, does not hold the lock, or
     has expired.
   - A request can be used once. If it depends on observations from other hosts, it expires after a minute.
@@ -18,7 +18,7 @@ options:
     type: str
     required: true
   binary:
-    description: SHA-256 of the quorate binary to run, in hexadecimal. C(quorate requests) copies it to the host.
+    description: SHA-256 of the quorate binary to run, in hexadecimal. C(quorate step next) copies it to the host.
     type: str
     required: true
   differences:
@@ -126,14 +126,14 @@ def main():
     if module.check_mode:
         module.exit_json(**ended(module.params["differences"]))
     if not module.params["carried"]:
-        module.fail_json(msg="%s: there is no request for this host; `quorate requests LOCK_FILE` prints it" % what)
+        module.fail_json(msg="%s: there is no request for this host; `quorate step next LOCK_FILE` prints it" % what)
     digest = module.params["binary"]
     if len(digest) != 64 or not DIGITS.issuperset(digest):
         module.fail_json(msg="expected a binary's SHA-256, seen %.100r" % digest)
     binary = os.path.join(BINARIES, "quorate-%s" % digest)
     if not os.access(binary, os.X_OK):
         module.fail_json(
-            msg="expected the controller's quorate at %s, which `quorate requests` copies there; run the play again, as root on the host" % binary
+            msg="expected the controller's quorate at %s, which `quorate step next` copies there; run the play again, as root on the host" % binary
         )
     code, out, err = module.run_command([binary, "node", "run"], data=module.params["carried"], binary_data=True)
     progress = [line for line in err.splitlines() if line]

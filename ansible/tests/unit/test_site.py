@@ -36,7 +36,7 @@ elif words[:2] == ["lock", "take"]:
         sys.exit(refusal.read_text())
     pathlib.Path(words[words.index("--out") + 1]).write_text("fence")
     print(json.dumps({"steps": len(rounds)}))
-elif words[0] == "requests" and "-f" in words:
+elif words[:2] == ["step", "next"] and "-f" in words:
     note(" ".join(["foresee"] + goal))
     hosts = {}
     provider = []
@@ -48,20 +48,20 @@ elif words[0] == "requests" and "-f" in words:
         for step in steps:
             step.pop("carried")
     print(json.dumps({"left": len(rounds), "hosts": hosts, "provider": provider}))
-elif words[0] == "requests":
-    assert pathlib.Path(words[1]).read_text() == "fence"
+elif words[:2] == ["step", "next"]:
+    assert pathlib.Path(words[2]).read_text() == "fence"
     note("ask")
     first = rounds.pop(0) if rounds else None
     (here / "rounds").write_text(json.dumps(rounds))
     hosts = first or {}
     provider = hosts.pop("provider", [])
     (here / "provider").write_text(json.dumps(provider))
-    assert words[2:] == ["--testimony-once"], words
+    assert words[3:] == ["--testimony-once"], words
     testimony = {"hosts": {"cp-1": 18446744073709551615}}
     left = len(rounds) + 1 if first is not None else 0
     print(json.dumps({"left": left, "hosts": hosts, "provider": provider, "testimony": testimony}))
-elif words[0] == "provide":
-    assert pathlib.Path(words[1]).read_text() == "fence"
+elif words[:2] == ["step", "targets"]:
+    assert pathlib.Path(words[2]).read_text() == "fence"
     steps = json.loads((here / "provider").read_text())
     for one in steps:
         note("provide " + one["what"])

@@ -72,7 +72,7 @@ fn take_at(paths: &Paths, recipient: &Recipient, now_ms: u64) -> Result<Ticket, 
         ActionError::unexpected(
             "a ticket of this host that was not used yet",
             seen,
-            "request the next steps again: run `quorate requests`, or the playbook, again",
+            "request the next steps again: run `quorate step next`, or the playbook, again",
         )
     };
     let none = || unknown(format!("none is `{}`", shown::line(&recipient.0)));

@@ -97,7 +97,12 @@ pub enum Command {
     Journal(commands::journal::Command),
     #[command(subcommand)]
     Lock(commands::lock::Command),
+    #[command(subcommand)]
+    Step(commands::step::Command),
+    // The earlier names of `step next` and `step targets`.
+    #[command(hide = true)]
     Requests(commands::requests::Arguments),
+    #[command(hide = true)]
     Provide(commands::provide::Arguments),
     Hosts(commands::hosts::Arguments),
     Explain(commands::explain::Arguments),

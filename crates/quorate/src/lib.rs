@@ -139,6 +139,7 @@ async fn command(
         Command::Infra(command) => commands::infra::run(command, console, reach).await,
         Command::Journal(command) => commands::journal::run(command, console, reach),
         Command::Lock(command) => commands::lock::run(command, console, reach).await,
+        Command::Step(command) => Box::pin(commands::step::run(command, console, reach)).await,
         Command::Requests(arguments) => commands::requests::run(arguments, console, reach).await,
         Command::Provide(arguments) => commands::provide::run(arguments, console, reach).await,
         Command::Hosts(arguments) => commands::hosts::run(arguments, console, reach),

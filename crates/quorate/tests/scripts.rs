@@ -300,7 +300,7 @@ async fn a_conversion_is_told_by_host() {
     fs::write(&path, text + "network: { cni: none }\n").unwrap();
     happen(&lab, "want controlPlane: { hosts: [{ name: cp-1, address: 10.0.0.11 }, { name: cp-2, address: 10.0.0.12 }, { name: cp-3, address: 10.0.0.13 }] }").await;
     lab.effects_before.set(lab.shared.effects());
-    let requests = "quorate requests --convert -f @/external.yaml";
+    let requests = "quorate step next --convert -f @/external.yaml";
     let seen = run(&lab, requests, String::new()).await;
     happen(&lab, "nothing was done").await;
     let (_, data) = seen

@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: "Applies the pod network and the cluster's DNS, and waits until their pods are ready"
     description:
-      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
+      - Runs one step from C(quorate step next) on this host. The host checks whether the step is safe.
     options:
       cni_step:
         description: The step.

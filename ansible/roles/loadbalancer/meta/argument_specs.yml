@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: "Runs the load balancer, which forwards only to ready API servers"
     description:
-      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
+      - Runs one step from C(quorate step next) on this host. The host checks whether the step is safe.
     options:
       loadbalancer_step:
         description: The step.

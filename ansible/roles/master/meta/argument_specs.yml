@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: "Runs one step on a control-plane node: CAs, certificates, etcd, control-plane components, membership"
     description:
-      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
+      - Runs one step from C(quorate step next) on this host. The host checks whether the step is safe.
     options:
       master_step:
         description: The step.

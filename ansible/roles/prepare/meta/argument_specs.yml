@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: "Sets a host's ownership marker, kernel settings and names, and installs containerd, the kubelet, kubeadm and images"
     description:
-      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
+      - Runs one step from C(quorate step next) on this host. The host checks whether the step is safe.
       - Programs come from the bundle or from packages, depending on C(components.source) in the cluster file.
     options:
       prepare_step:

@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: "Joins a worker, with a token that another host encrypts for it"
     description:
-      - Runs one step from C(quorate requests) on this host. The host checks whether the step is safe.
+      - Runs one step from C(quorate step next) on this host. The host checks whether the step is safe.
     options:
       worker_step:
         description: The step.

@@ -33,7 +33,7 @@ pub enum Command {
     Break(BreakArguments),
     /// Take the lock for an apply or a conversion, and save it in a file.
     ///
-    /// For tools that send Quorate's requests to the hosts themselves, such as the Ansible collection: `quorate requests FILE` prints what
+    /// For tools that send Quorate's requests to the hosts themselves, such as the Ansible collection: `quorate step next FILE` prints what
     /// is next. If there is nothing to do, no lock is taken. The hosts store the operation, so that `quorate apply` can finish it.
     Take(take::TakeArguments),
     /// Release a lock that was saved in a file, when the operation is finished.

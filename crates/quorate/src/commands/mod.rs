@@ -37,6 +37,7 @@ pub mod requests;
 pub mod restore;
 pub mod schema;
 pub mod status;
+pub mod step;
 mod take;
 pub mod trust;
 pub mod tune;

@@ -1,5 +1,5 @@
-//! `quorate provide`: executes the next steps that no host can do, which are changes of cloud load balancer targets. Used together with `quorate
-//! requests`, when another program relays requests to the hosts.
+//! `quorate step targets`: executes the next steps that no host can do, which are changes of cloud load balancer targets. Used together with `quorate
+//! step next`, when another program relays requests to the hosts.
 
 use std::path::PathBuf;
 
@@ -25,8 +25,8 @@ use crate::{
 #[command(before_help = "\
 Examples:
   quorate lock take -f demo.yaml --out demo.fence
-  quorate requests demo.fence | jq .provider
-  quorate provide demo.fence")]
+  quorate step next demo.fence | jq .provider
+  quorate step targets demo.fence")]
 pub struct Arguments {
     /// The lock file that `quorate lock take` wrote.
     #[arg(value_name = "LOCK_FILE")]

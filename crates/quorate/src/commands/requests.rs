@@ -1,4 +1,4 @@
-//! `quorate requests`: prints the next requests for the hosts, for a program that relays them, such as the Ansible collection.
+//! `quorate step next`: prints the next requests for the hosts, for a program that relays them, such as the Ansible collection.
 
 use std::{borrow::Cow, collections::BTreeMap, path::PathBuf};
 
@@ -35,9 +35,9 @@ use crate::{
 #[command(before_help = "\
 Examples:
   quorate lock take -f demo.yaml --out demo.fence
-  quorate requests demo.fence | jq '.hosts[\"cp-1\"][0].carried'
-  quorate requests -f demo.yaml | jq '.hosts | map_values(map(.what))'
-  quorate requests --convert -f demo.yaml    all open steps of a conversion")]
+  quorate step next demo.fence | jq '.hosts[\"cp-1\"][0].carried'
+  quorate step next -f demo.yaml | jq '.hosts | map_values(map(.what))'
+  quorate step next --convert -f demo.yaml    all open steps of a conversion")]
 pub struct Arguments {
     /// The lock file that `quorate lock take` wrote.
     #[arg(value_name = "LOCK_FILE", conflicts_with_all = ["accept", "convert"])]
@@ -60,7 +60,7 @@ struct Requests<'a> {
     left: usize,
     /// The next requests by host, in order.
     hosts: BTreeMap<&'a NodeName, Vec<Asked<'a>>>,
-    /// Steps for the provider, which `quorate provide` executes.
+    /// Steps for the provider, which `quorate step targets` executes.
     provider: Vec<Provider<'a>>,
     /// The observations that belong to every `carried`, if they are not included there.
     #[serde(skip_serializing_if = "Option::is_none")]

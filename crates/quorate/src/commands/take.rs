@@ -133,7 +133,7 @@ pub(super) async fn take(
         Output::Text => match token {
             Some(fence) => {
                 console.say(format!(
-                    "Lock taken for {}, token {fence}. Next: `quorate requests {}`",
+                    "Lock taken for {}, token {fence}. Next: `quorate step next {}`",
                     counted(taken.steps, "step"),
                     arguments.out.display()
                 ));

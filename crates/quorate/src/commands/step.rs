@@ -1,0 +1,37 @@
+//! `quorate step`: one step of a plan at a time, for a program that relays requests to the hosts.
+
+use clap::Subcommand;
+
+use super::{provide, requests};
+use crate::{console::Console, failure::Failure, reach::Reach};
+
+/// Run a plan step by step from another tool, such as Ansible.
+#[derive(Debug, Subcommand)]
+#[command(before_help = "\
+Examples:
+  quorate lock take -f demo.yaml --out demo.fence
+  quorate step next demo.fence
+  quorate step targets demo.fence")]
+#[expect(
+    missing_docs,
+    reason = "the help of a command is written at its arguments"
+)]
+pub enum Command {
+    Next(requests::Arguments),
+    Targets(provide::Arguments),
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// If the subcommand fails.
+pub async fn run(
+    command: &Command,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    match command {
+        Command::Next(arguments) => requests::run(arguments, console, reach).await,
+        Command::Targets(arguments) => provide::run(arguments, console, reach).await,
+    }
+}
