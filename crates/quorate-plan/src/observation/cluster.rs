@@ -243,6 +243,17 @@ pub struct Workload {
     pub ready: u32,
 }
 
+impl ApiView {
+    /// The facts about the cluster that matter for a conversion.
+    ///
+    /// # Errors
+    /// Like [`HostFacts::conversion`].
+    pub fn conversion(&self) -> Result<&ApiConversion, Missing> {
+        let asked = self.conversion.get()?.as_deref();
+        asked.ok_or_else(|| Missing::not_looked("the state of the conversion in the cluster"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{ApiView, HostFacts, Readyz};
+use super::{HostFacts, Readyz};
 use crate::{
     Goal, Intent, Spec,
     adopted::Adopted,
@@ -250,16 +250,5 @@ impl HostFacts {
     pub fn conversion(&self) -> Result<&HostConversion, Missing> {
         let asked = self.conversion.get()?.as_deref();
         asked.ok_or_else(|| Missing::not_looked("the state of the conversion on a host"))
-    }
-}
-
-impl ApiView {
-    /// The facts about the cluster that matter for a conversion.
-    ///
-    /// # Errors
-    /// Like [`HostFacts::conversion`].
-    pub fn conversion(&self) -> Result<&ApiConversion, Missing> {
-        let asked = self.conversion.get()?.as_deref();
-        asked.ok_or_else(|| Missing::not_looked("the state of the conversion in the cluster"))
     }
 }

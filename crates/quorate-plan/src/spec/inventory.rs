@@ -1,9 +1,9 @@
 //! Hosts that Terraform created, according to its output. Start at [`fill`], which adds them as if the file listed them.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 use super::{
-    EtcdDevice,
+    EtcdDevice, TargetGroup,
     findings::Findings,
     hosts::no_meaning,
     raw::{At, Balancer, BalancerKind, ControlPlane, Endpoint, Host, Key, Workers},
@@ -25,15 +25,6 @@ pub struct Inventory {
     pub workers: Vec<Listed>,
     /// The group in which control-plane nodes are registered as targets.
     pub target_group: TargetGroup,
-}
-
-/// The target group of the control-plane nodes at a Network Load Balancer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TargetGroup {
-    /// Its ARN.
-    pub arn: String,
-    /// Instances by the name of their control-plane node, including those that are about to leave.
-    pub instances: BTreeMap<String, String>,
 }
 
 /// A host that Terraform created.

@@ -17,6 +17,7 @@ mod packages;
 pub mod parse;
 mod raw;
 mod read;
+mod target_group;
 mod timers;
 mod yaml;
 
@@ -34,10 +35,11 @@ use crate::{
 };
 
 pub use device::EtcdDevice;
-pub use inventory::{Inventory, Listed, TargetGroup};
+pub use inventory::{Inventory, Listed};
 pub use packages::Packages;
 pub use parse::{parse, parse_with};
 pub use raw::schema;
+pub use target_group::TargetGroup;
 
 /// The wanted cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
