@@ -86,7 +86,7 @@ pub(crate) async fn through_endpoint(
         ActionError::unexpected(
             format!("`{host}` to resolve on this host"),
             "it does not",
-            "set up the name, or let Quorate manage /etc/hosts",
+            "add a DNS record for the name, or let Quorate manage /etc/hosts",
         )
     })?;
     Kube::new(&config, Some(SocketAddr::new(address, port)))

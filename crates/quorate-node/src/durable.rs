@@ -151,10 +151,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         .read_to_end(&mut bytes)
         .map_err(FileError::new("read", path))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(FileError::senseless(
-            path,
-            "it is larger than any file of its kind",
-        ));
+        return Err(FileError::senseless(path, "it exceeds the size limit"));
     }
     Ok(Some(bytes))
 }

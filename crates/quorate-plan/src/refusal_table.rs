@@ -157,7 +157,7 @@ macro_rules! refusal_table {
         /// The API servers that the load balancer has to forward to.
         backends: BTreeMap<NodeName, SocketAddr>,
     } =>
-        "{endpoint} ({}) does not respond to {}, although API servers are ready: the load balancer there has to forward to {}",
+        "{endpoint} ({}) does not respond to {}, although API servers are ready: configure the load balancer at that address to forward to {}",
         list(resolves), list(nodes), joined(backends.iter().map(|(node, address)| format!("{node} ({address})")));
 
     /// The endpoint is a name with an address record for every control-plane node, and one of the records must not exist now.

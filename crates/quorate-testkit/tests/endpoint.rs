@@ -31,7 +31,7 @@ fn silent() -> Shared {
 }
 
 const TOLD: &str = "api.demo.internal:6443 (10.0.0.250) does not respond to cp-1, cp-2, cp-3, although API servers are ready: \
-                    the load balancer there has to forward to cp-1 (10.0.0.11:6443), cp-2 (10.0.0.12:6443), cp-3 (10.0.0.13:6443)";
+                    configure the load balancer at that address to forward to cp-1 (10.0.0.11:6443), cp-2 (10.0.0.12:6443), cp-3 (10.0.0.13:6443)";
 
 #[tokio::test(start_paused = true)]
 async fn whoever_registers_the_masters_meanwhile_is_waited_for() {

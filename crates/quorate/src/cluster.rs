@@ -431,7 +431,7 @@ fn public_key(path: &Path) -> Result<String, Failure> {
             "the key of the package repository, `{}`, {why}",
             path.display()
         ))
-        .hint("save the key that the repository publishes, as it is: a text that begins with `-----BEGIN PGP PUBLIC KEY BLOCK-----`")
+        .hint("save the repository's public key unchanged: the file must begin with `-----BEGIN PGP PUBLIC KEY BLOCK-----`")
     };
     let text = text_file::read("the key of the package repository", path)?;
     if text.contains("PRIVATE KEY") {

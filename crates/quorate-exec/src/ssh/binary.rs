@@ -75,7 +75,7 @@ impl NodeBinary {
 /// The architecture of an ELF program in the format of `uname -m`, from its first 20 bytes. The error describes what the file is instead.
 fn machine(head: &[u8]) -> Result<&'static str, String> {
     let [0x7f, b'E', b'L', b'F', class, order, ..] = head else {
-        return Err("a file that does not begin like one".into());
+        return Err("a file without an ELF header".into());
     };
     if (*class, *order) != (2, 1) || head.len() < 20 {
         return Err("an ELF file of another word size or byte order".into());

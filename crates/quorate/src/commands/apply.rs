@@ -34,7 +34,7 @@ pub struct Arguments {
     plan: Option<PathBuf>,
     #[command(flatten)]
     file: FileArgument,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

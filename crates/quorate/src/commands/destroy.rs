@@ -24,7 +24,7 @@ use crate::{
 pub struct Arguments {
     #[command(flatten)]
     file: FileArgument,
-    /// Do not ask for the name.
+    /// Do not ask for the cluster's name as confirmation.
     #[arg(long)]
     yes: bool,
 }

@@ -85,7 +85,7 @@ pub struct ApplyArguments {
     saved: Option<PathBuf>,
     #[command(flatten)]
     file: FileArgument,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

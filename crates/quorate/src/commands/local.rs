@@ -113,7 +113,7 @@ pub struct DestroyArguments {
     cluster: Option<quorate_local::ClusterName>,
     #[command(flatten)]
     file: FileArgument,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -389,7 +389,7 @@ pub(super) async fn destroy(
     }
     for change in destroyed.left {
         console.warn(format!(
-            "{} was changed by another program and is not restored; it was {} before the first cluster",
+            "{} is not restored, because another program changed it; its value before Quorate changed it was {}",
             change.what, change.from
         ));
     }

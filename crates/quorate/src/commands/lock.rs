@@ -56,7 +56,7 @@ pub struct ShowArguments {
 pub struct BreakArguments {
     #[command(flatten)]
     file: FileArgument,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }

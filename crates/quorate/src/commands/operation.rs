@@ -112,7 +112,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
 struct Terminal<'a, R> {
     cluster: &'a ClusterFile,
     intent: &'a Intent,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     yes: bool,
     console: &'a mut Console,
     reach: &'a R,

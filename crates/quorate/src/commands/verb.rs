@@ -26,7 +26,7 @@ pub(super) struct VerbArguments {
     pub(super) plan_only: bool,
     #[command(flatten)]
     how: How,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long, conflicts_with = "plan_only")]
     pub(super) yes: bool,
     #[command(flatten)]

@@ -25,7 +25,7 @@ pub fn text(
         line(&mut out, &note.about, &note.what);
     }
     if !adoption.stored.is_empty() {
-        out += "These objects contain the old address. No node joins before you change or accept them:\n";
+        out += "These objects contain the old address. No node joins until you change them, or accept `old-address-stored`:\n";
         for stored in &adoption.stored {
             writeln!(out, "  {}", escape::text(&stored.to_string()))
                 .expect("a String takes everything");

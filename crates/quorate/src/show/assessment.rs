@@ -127,7 +127,7 @@ pub fn verdict(
     }
     if !assessment.undeclared_endpoint.is_empty() {
         out += &format!(
-            "  not verified: it only survives a loss if these addresses of `{}` forward to Quorate's load balancer\n",
+            "  not verified: the endpoint only survives a failure if these addresses of `{}` forward to Quorate's load balancer\n",
             spec.endpoint.host
         );
         for (node, to) in &assessment.undeclared_endpoint {

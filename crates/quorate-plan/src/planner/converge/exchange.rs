@@ -232,7 +232,7 @@ impl Convergence<'_> {
                     Refusal::NotConvertible {
                         what: format!("swap on {node}"),
                         seen: "it is in use".into(),
-                        way: format!("the cluster's kubelets refuse to start with it: {WAY}"),
+                        way: format!("the cluster's kubelets do not start with swap: {WAY}"),
                         mendable: true,
                     }
                 } else {

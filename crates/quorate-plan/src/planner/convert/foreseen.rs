@@ -276,7 +276,7 @@ fn endpoint_note(
     if endpoint::in_use_until_balanced(foreign)? {
         for (node, to) in crate::bypass::undeclared(foreign.intent, foreign.seen) {
             let what = format!(
-                "on {node} it points to {to}: `convert` asks you to change or accept that when the load balancer forwards"
+                "on {node} it points to {to}: once the load balancer is ready, `convert` stops until you change or accept that"
             );
             note("endpoint", what);
         }

@@ -316,7 +316,7 @@ fn room_for_backup(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<()
         found.push(obstacle(
             format!("free space of /var/lib on {node}"),
             format!(
-                "{} MiB are free, but {} MiB are needed to keep a snapshot of etcd, which has {} MiB",
+                "{} MiB are free, but {} MiB are needed for a snapshot of etcd, whose database has {} MiB",
                 free >> 20,
                 needed >> 20,
                 etcd.db_bytes >> 20
