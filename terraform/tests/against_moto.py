@@ -729,9 +729,9 @@ def quorate_infra(run):
     text = main.read_text()
     for what, changed, finding in (
         ("a master is exchanged", 'masters = { cp-1 = {}, cp-3 = {}, cp-4 = { zone = "eu-central-1b" } }', "error[control-plane-node-destroyed]"),
-        ("all masters are stopped", 'master_count = 3\n  master_instance_type = "t3.xlarge"', "error[several-control-plane-nodes]"),
+        ("all masters are stopped", 'control_plane_count = 3\n  control_plane_instance_type = "t3.xlarge"', "error[several-control-plane-nodes]"),
     ):
-        main.write_text(text.replace("master_count = 3", changed))
+        main.write_text(text.replace("control_plane_count = 3", changed))
         for verb in (("plan", "-f", "demo.yaml", "--out", "saved"), ("apply", "-f", "demo.yaml", "--yes")):
             code, output = quorate(*verb)
             run.that(code == 3 and finding in output, f"{what}: {verb[0]} is refused while nobody can ask etcd", output[-3000:])

@@ -85,7 +85,7 @@ def record(folder, name, *arguments, main=None, **variables):
 
 
 def named(masters):
-    return lambda text: text.replace("master_count = 3", f"masters = {{ {masters} }}")
+    return lambda text: text.replace("control_plane_count = 3", f"masters = {{ {masters} }}")
 
 
 def complete(run):
@@ -93,7 +93,7 @@ def complete(run):
     folder.apply()
     record(folder, "nothing")
     record(folder, "one-stopped", main=named('cp-1 = {}, cp-2 = { instance_type = "t3.xlarge" }, cp-3 = {}'))
-    record(folder, "all-stopped", main=lambda text: text.replace("master_count = 3", 'master_count = 3\n  master_instance_type = "t3.xlarge"'))
+    record(folder, "all-stopped", main=lambda text: text.replace("control_plane_count = 3", 'control_plane_count = 3\n  control_plane_instance_type = "t3.xlarge"'))
     record(folder, "one-replaced", f"-replace={MASTERS.format('cp-3')}")
     record(folder, "one-exchanged", main=named('cp-1 = {}, cp-3 = {}, cp-4 = { zone = "eu-central-1b" }'))
     record(folder, "rule-removed", operator_cidrs={})

@@ -9,7 +9,8 @@ version_added: 0.1.0
 description:
   - Reads hosts and their connection settings from a cluster file, with C(quorate hosts -o json). Does not connect to any host.
   - Or reads the output C(quorate_cluster) of Quorate's Terraform modules, by C(terraform output -json).
-  - Hosts are in the groups C(quorate_masters), C(quorate_workers) and C(quorate_loadbalancers), all of them in C(quorate).
+  - Hosts are in the groups C(quorate_control_plane), C(quorate_workers) and C(quorate_loadbalancers), all of them in C(quorate).
+  - C(quorate_masters) is the earlier name of C(quorate_control_plane), and has the same hosts.
   - Host keys are checked against those that C(quorate trust) pinned, then against the user's own.
   - Does not set C(ansible_ssh_common_args), so a jump host from another inventory still applies.
   - For the host keys, sets C(ansible_ssh_extra_args), C(ansible_sftp_extra_args) and C(ansible_scp_extra_args) on each host of a cluster file.
@@ -67,9 +68,9 @@ from ansible.errors import AnsibleParserError
 from ansible.plugins.inventory import BaseInventoryPlugin
 
 GROUPS = {
-    "master": "quorate_masters",
-    "worker": "quorate_workers",
-    "loadbalancer": "quorate_loadbalancers",
+    "master": ("quorate_control_plane", "quorate_masters"),
+    "worker": ("quorate_workers",),
+    "loadbalancer": ("quorate_loadbalancers",),
 }
 
 VERSION = 1
@@ -169,12 +170,14 @@ class InventoryModule(BaseInventoryPlugin):
     def fill(self, hosts: Hosts, variables: dict[str, Any]) -> None:
         """Adds the hosts to Ansible's inventory."""
         self.inventory.add_group("quorate")
-        for group in GROUPS.values():
-            self.inventory.add_group(group)
-            self.inventory.add_child("quorate", group)
+        for groups in GROUPS.values():
+            for group in groups:
+                self.inventory.add_group(group)
+                self.inventory.add_child("quorate", group)
         for key, value in variables.items():
             self.inventory.set_variable("quorate", key, value)
         for name, (role, own) in sorted(hosts.items()):
-            self.inventory.add_host(name, group=GROUPS[role])
+            for group in GROUPS[role]:
+                self.inventory.add_host(name, group=group)
             for key, value in own.items():
                 self.inventory.set_variable(name, key, value)

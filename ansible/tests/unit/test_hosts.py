@@ -66,6 +66,8 @@ def test_a_jump_host_of_another_inventory_stays(tmp_path: pathlib.Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stderr
+    for group in ("quorate_control_plane", "quorate_masters"):
+        assert json.loads(done.stdout)[group]["hosts"] == ["cp-1"]
     found = json.loads(done.stdout)["_meta"]["hostvars"]
     assert found["cp-1"]["ansible_ssh_common_args"] == jump
     assert "/home/ada/.ssh/known_hosts" in str(found["cp-1"]["ansible_ssh_extra_args"])

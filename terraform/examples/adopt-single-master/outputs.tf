@@ -14,5 +14,5 @@ output "quorate_cluster" {
 
 output "master_address" {
   description = "The old endpoint, while it is in use: the first control-plane node's address."
-  value       = one([for master in module.control_plane.masters : master.address if master.name == "k8s-master"])
+  value       = one([for master in module.control_plane.control_plane_nodes : master.address if master.name == "k8s-master"])
 }

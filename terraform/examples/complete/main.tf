@@ -27,11 +27,11 @@ module "control_plane" {
   vpc_id     = module.network.vpc_id
   subnet_ids = module.network.private_subnet_ids
 
-  master_count = 3
-  worker_count = 2
-  ami_id       = data.aws_ami.debian.id
-  key_name     = var.key_name
-  protection   = var.protection
+  control_plane_count = 3
+  worker_count        = 2
+  ami_id              = data.aws_ami.debian.id
+  key_name            = var.key_name
+  protection          = var.protection
 
   endpoint_host = "api.${var.name}.internal"
   dns           = "private_zone"

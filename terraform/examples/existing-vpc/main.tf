@@ -30,9 +30,9 @@ module "control_plane" {
   vpc_id     = module.network.vpc_id
   subnet_ids = module.network.private_subnet_ids
 
-  master_count = 3
-  ami_id       = data.aws_ami.debian.id
-  protection   = var.protection
+  control_plane_count = 3
+  ami_id              = data.aws_ami.debian.id
+  protection          = var.protection
 
   endpoint_host              = var.endpoint_host
   endpoint_public            = true

@@ -28,11 +28,11 @@ module "control_plane" {
   vpc_id     = module.network.vpc_id
   subnet_ids = module.network.private_subnet_ids
 
-  master_count         = 5
-  master_instance_type = "m6i.large"
-  etcd_volume          = { size = 40, iops = 6000, throughput = 250 }
-  ami_id               = data.aws_ami.debian.id
-  protection           = var.protection
+  control_plane_count         = 5
+  control_plane_instance_type = "m6i.large"
+  etcd_volume                 = { size = 40, iops = 6000, throughput = 250 }
+  ami_id                      = data.aws_ami.debian.id
+  protection                  = var.protection
 
   endpoint_host        = "api.${var.name}.internal"
   dns                  = "private_zone"

@@ -25,7 +25,7 @@ resource "aws_iam_role" "master" {
 }
 
 resource "aws_iam_role_policy_attachment" "master" {
-  for_each = var.master_policy_arns
+  for_each = merge(var.master_policy_arns, var.control_plane_policy_arns)
 
   role       = aws_iam_role.master.name
   policy_arn = each.value

@@ -6,7 +6,7 @@
 locals {
   zones = sort(keys(var.subnet_ids))
 
-  master_names = length(var.masters) > 0 ? keys(var.masters) : [for number in range(1, var.master_count + 1) : "cp-${number}"]
+  master_names = length(var.masters) > 0 ? keys(var.masters) : [for number in range(1, coalesce(var.control_plane_count, var.master_count) + 1) : "cp-${number}"]
   worker_names = [for number in range(1, var.worker_count + 1) : "w-${number}"]
 
   # The number at the end of a name: 3 for cp-3. It determines the zone, so that no machine moves when another one is removed from the list.
@@ -20,7 +20,7 @@ locals {
       zone          = try(var.masters[name].zone, null) != null ? var.masters[name].zone : local.zone_by_number[name]
       adopted       = try(var.masters[name].adopted, null)
       leaving       = try(var.masters[name].leaving, false)
-      instance_type = try(coalesce(var.masters[name].adopted.instance_type), coalesce(var.masters[name].instance_type), var.master_instance_type)
+      instance_type = try(coalesce(var.masters[name].adopted.instance_type), coalesce(var.masters[name].instance_type), coalesce(var.control_plane_instance_type), var.master_instance_type)
     }
   }
   staying = { for name, master in local.masters : name => master if !master.leaving }

@@ -45,8 +45,13 @@ output "quorate_cluster" {
   }
 }
 
-output "masters" {
+output "control_plane_nodes" {
   description = "Control-plane nodes: name, instance ID, private address, zone, etcd volume."
+  value       = local.masters_out
+}
+
+output "masters" {
+  description = "Earlier name of `control_plane_nodes`."
   value       = local.masters_out
 }
 

@@ -28,8 +28,19 @@ variable "subnet_ids" {
 
 # Control-plane nodes
 
+variable "control_plane_count" {
+  description = "Number of control-plane nodes: 1, 3 or 5, named cp-1, cp-2, … Default: `master_count`, which is 3. Ignored if `masters` is set."
+  type        = number
+  default     = null
+
+  validation {
+    condition     = contains([1, 3, 5], coalesce(var.control_plane_count, 3))
+    error_message = "Expected 1, 3 or 5 control-plane nodes: an even number adds no fault tolerance."
+  }
+}
+
 variable "master_count" {
-  description = "Number of control-plane nodes: 1, 3 or 5, named cp-1, cp-2, … Ignored if `masters` is set."
+  description = "Earlier name of `control_plane_count`. Ignored if that is set."
   type        = number
   default     = 3
 
@@ -41,9 +52,9 @@ variable "master_count" {
 
 variable "masters" {
   description = <<-EOT
-    Control-plane nodes by node name. Use it instead of `master_count` to configure individual nodes.
+    Control-plane nodes by node name. Use it instead of `control_plane_count` to configure individual nodes.
     - `zone`: the availability zone. By default the number at the end of the name selects it, so cp-1 and cp-4 share the first zone. Required if the name has no number. A node stays in the zone in which it was created.
-    - `instance_type`: defaults to `master_instance_type`. A change stops the machine, so change one node at a time and wait until the cluster is healthy again.
+    - `instance_type`: defaults to `control_plane_instance_type`. A change stops the machine, so change one node at a time and wait until the cluster is healthy again.
     - `leaving`: the node is about to be removed and is not counted. This allows a fourth machine during a replacement.
     - `adopted`: an existing machine. It keeps its disks, metadata options, user data, key and address; the module only adds security groups and tags. Set `instance_type`, `security_group_ids` and `source_dest_check` to its current values. `tags` overrides the module's tags. Set `metadata_tags` if the machine has `instance_metadata_tags` enabled: EC2 then refuses tag keys with `/`, so the module writes `:` instead.
   EOT
@@ -77,8 +88,14 @@ variable "ami_id" {
   type        = string
 }
 
+variable "control_plane_instance_type" {
+  description = "Instance type of control-plane nodes. Default: `master_instance_type`, which is t3.large."
+  type        = string
+  default     = null
+}
+
 variable "master_instance_type" {
-  description = "Instance type of control-plane nodes."
+  description = "Earlier name of `control_plane_instance_type`. Ignored if that is set."
   type        = string
   default     = "t3.large"
 }
@@ -144,8 +161,14 @@ variable "protection" {
   default     = true
 }
 
-variable "master_policy_arns" {
+variable "control_plane_policy_arns" {
   description = "IAM policies of control-plane nodes, keyed by any name. None is required: this Kubernetes setup calls no AWS API."
+  type        = map(string)
+  default     = {}
+}
+
+variable "master_policy_arns" {
+  description = "Earlier name of `control_plane_policy_arns`. The policies of both are attached."
   type        = map(string)
   default     = {}
 }

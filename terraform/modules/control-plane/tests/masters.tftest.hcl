@@ -366,3 +366,29 @@ run "descriptions_have_what_ec2_takes" {
     error_message = "Seen: ${jsonencode([for rule in aws_vpc_security_group_ingress_rule.cidr : rule.description])}."
   }
 }
+
+run "current_names_come_before_earlier_ones" {
+  command = plan
+
+  variables {
+    control_plane_count         = 5
+    master_count                = 3
+    control_plane_instance_type = "m6i.large"
+    master_instance_type        = "t3.xlarge"
+  }
+
+  assert {
+    condition     = length(aws_instance.k8s_master) == 5 && alltrue([for node in aws_instance.k8s_master : node.instance_type == "m6i.large"])
+    error_message = "Five of m6i.large."
+  }
+}
+
+run "an_even_control_plane_count_is_refused" {
+  command = plan
+
+  variables {
+    control_plane_count = 4
+  }
+
+  expect_failures = [var.control_plane_count]
+}
