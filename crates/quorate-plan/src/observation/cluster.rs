@@ -247,7 +247,7 @@ impl ApiView {
     /// The facts about the cluster that matter for a conversion.
     ///
     /// # Errors
-    /// Like [`HostFacts::conversion`].
+    /// [`Missing`] if these facts were not requested, or could not be read.
     pub fn conversion(&self) -> Result<&ApiConversion, Missing> {
         let asked = self.conversion.get()?.as_deref();
         asked.ok_or_else(|| Missing::not_looked("the state of the conversion in the cluster"))

@@ -284,7 +284,7 @@ fn endpoint_note(
             // If it ran now, the command would break the only way to the API.
             bypass.command = None;
             let what = format!(
-                "on {node} it points to {bypass}: `convert` asks you to change that when the load balancer forwards"
+                "on {node} it points to {bypass}: once the load balancer is ready, `convert` stops until you change that"
             );
             note("endpoint", what);
         }
