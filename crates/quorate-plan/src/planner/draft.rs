@@ -89,7 +89,7 @@ impl Draft {
     }
 
     /// Whether a step that is reached now may no longer be reached when its turn comes.
-    fn may_fall(&self, step: &Step) -> bool {
+    pub(super) fn may_fall(&self, step: &Step) -> bool {
         let about = match (&step.ensure, &step.on) {
             // A member may become the leader again for as long as it exists. Later the step is not planned any more.
             (Ensure::Host(HostState::LeaderMoved(_)), _) => return true,

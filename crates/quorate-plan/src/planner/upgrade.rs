@@ -14,6 +14,7 @@ use crate::{
     Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal,
     observation::{StaticPod, UpgradePart},
     state,
+    step::Reason,
     version::Version,
 };
 
