@@ -18,10 +18,7 @@ use crate::{
 
 /// The properties of the machines. The provider reports them before the machines exist. Without a provider, the first control-plane node that was
 /// observed has them. All machines are of the same kind, so it does not matter if one is lost.
-pub(in crate::planner) fn machine_kind(
-    spec: &Spec,
-    seen: &Observation,
-) -> Result<MachineKind, Missing> {
+pub(super) fn machine_kind(spec: &Spec, seen: &Observation) -> Result<MachineKind, Missing> {
     let mut missing = Missing::not_looked("a control-plane node");
     for (i, node) in spec.control_plane.keys().enumerate() {
         let kind = match seen.infra.get(node) {
@@ -47,10 +44,7 @@ pub(in crate::planner) fn machine_kind(
 
 /// The configuration of a cluster that another tool created. Quorate's notes in the cluster mark it as such, and a control-plane node has the rest.
 /// The result is unknown if a control-plane node was installed by another tool and no API server responds.
-pub(in crate::planner) fn adopted(
-    spec: &Spec,
-    seen: &Observation,
-) -> Result<Option<Adopted>, Missing> {
+pub(super) fn adopted(spec: &Spec, seen: &Observation) -> Result<Option<Adopted>, Missing> {
     let config = match seen.api() {
         Ok(Some(api)) => api.kubeadm.get(),
         Ok(None) => return Ok(None),
@@ -90,14 +84,14 @@ fn like_a_master(spec: &Spec, seen: &Observation, adopted: Adopted) -> Result<Ad
 }
 
 /// Whether another tool made that host a node: it has a kubelet.conf, but Quorate installed no components on it.
-pub(in crate::planner) fn foreign(seen: &Observation, node: &NodeName) -> bool {
+pub(super) fn foreign(seen: &Observation, node: &NodeName) -> bool {
     seen.host(node).is_ok_and(|facts| {
         matches!(facts.components.get(), Ok(None))
             && matches!(facts.kubeconfigs.get(), Ok(files) if files.contains_key("kubelet.conf"))
     })
 }
 
-pub(in crate::planner) fn settings(
+pub(super) fn settings(
     intent: &Intent,
     seen: &Observation,
     kind: MachineKind,
@@ -148,7 +142,7 @@ pub(in crate::planner) fn settings(
 /// The bootstrap that is in progress, or the one that a cluster of empty hosts begins with. `None`: the cluster exists.
 ///
 /// # Errors
-/// [`Refusal::Unnamed`] if a control-plane node that left the file has etcd data, [`Missing`] if a host was not observed.
+/// [`Refusal::WrongClusterFile`] if a control-plane node that left the file has etcd data, [`Missing`] if a host was not observed.
 pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Founding>, Refusal> {
     let spec = &intent.spec;
     let mut blank = true;
@@ -187,7 +181,7 @@ pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Fou
         }
     }
     if !left.is_empty() {
-        return Err(Refusal::Unnamed { names: left });
+        return Err(Refusal::WrongClusterFile { names: left });
     }
     let nodes = match spec.bring_up {
         BringUp::Together => spec.control_plane.keys().cloned().collect(),
@@ -200,7 +194,7 @@ pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Fou
 /// with members to remove.
 ///
 /// # Errors
-/// [`Refusal::NotBlank`] if etcd has no quorum: the missing host may be the one that the quorum needs.
+/// [`Refusal::HostNotEmpty`] if etcd has no quorum: the missing host may be the one that the quorum needs.
 fn in_progress(
     spec: &Spec,
     seen: &Observation,
@@ -215,7 +209,7 @@ fn in_progress(
         return Ok(None);
     }
     let names: Vec<&str> = founding.nodes.iter().map(NodeName::as_str).collect();
-    Err(Refusal::NotBlank {
+    Err(Refusal::HostNotEmpty {
         node: node.clone(),
         found: format!("an unfinished bootstrap on {}", names.join(", ")),
     })
@@ -224,9 +218,9 @@ fn in_progress(
 /// Control-plane nodes that vote.
 ///
 /// # Errors
-/// [`Refusal::Unnamed`] if no control-plane node in the file votes, [`Refusal::NotBlank`] if a host has data but no etcd runs, [`Missing`] if the
+/// [`Refusal::WrongClusterFile`] if no control-plane node in the file votes, [`Refusal::HostNotEmpty`] if a host has data but no etcd runs, [`Missing`] if the
 /// members are unknown.
-pub(in crate::planner) fn voters(
+pub(super) fn voters(
     spec: &Spec,
     seen: &Observation,
     founding: Option<&Founding>,
@@ -263,7 +257,7 @@ pub(in crate::planner) fn voters(
     if unnamed.is_empty() || (founding.is_none() && !voters.is_empty()) {
         Ok(voters)
     } else {
-        Err(Refusal::Unnamed { names: unnamed })
+        Err(Refusal::WrongClusterFile { names: unnamed })
     }
 }
 
@@ -285,7 +279,7 @@ fn not_blank(spec: &Spec, seen: &Observation) -> Result<Refusal, Missing> {
             (None, false) if earlier_volume(facts)? => EARLIER_VOLUME.into(),
             (None, false) => continue,
         };
-        return Ok(Refusal::NotBlank {
+        return Ok(Refusal::HostNotEmpty {
             node: node.clone(),
             found,
         });
@@ -300,7 +294,7 @@ fn not_blank(spec: &Spec, seen: &Observation) -> Result<Refusal, Missing> {
 ///
 /// # Errors
 /// [`Missing`] if the host of a voter was not observed.
-pub(in crate::planner) fn established(
+pub(super) fn established(
     seen: &Observation,
     voters: &BTreeSet<NodeName>,
 ) -> Result<BTreeSet<NodeName>, Missing> {
@@ -360,7 +354,7 @@ pub(in crate::planner) fn established(
 ///
 /// # Errors
 /// [`Refusal::ForeignAuthority`]; [`Missing`] if a host was not observed.
-pub(in crate::planner) fn one_authority<'a>(
+pub(super) fn one_authority<'a>(
     seen: &Observation,
     first: &NodeName,
     masters: impl IntoIterator<Item = &'a NodeName>,
@@ -394,7 +388,7 @@ pub(in crate::planner) fn one_authority<'a>(
 ///
 /// # Errors
 /// [`Refusal::Unchangeable`].
-pub(in crate::planner) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
+pub(super) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
     // A failed node must be replaceable in the middle of an upgrade.
     if let Ok(Some(api)) = seen.api()
         && let Ok(Some(config)) = api.kubeadm.get()
