@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use super::{
     LISTS_WITHIN, PATIENCE, cluster_dns, conversion_api, no_answer, node_images,
     objects::{NodesError, config_map, list},
+    readyz::readyz_of,
     seen,
 };
 use crate::{
@@ -243,22 +244,6 @@ fn waits<T>(readyz: &Readyz) -> Seen<T> {
     ))
 }
 
-/// Parses a response to `/readyz?verbose`.
-pub(super) fn readyz_of(answer: quorate_kube::Readyz) -> Readyz {
-    Readyz {
-        ready: answer.is_ready(),
-        status: answer.status,
-        // `[-]etcd failed: reason withheld`
-        failing: answer
-            .body
-            .lines()
-            .filter_map(|line| line.strip_prefix("[-]"))
-            .filter_map(|line| line.split_whitespace().next())
-            .map(shown::line)
-            .collect(),
-    }
-}
-
 /// All Node objects.
 ///
 /// # Errors
@@ -473,20 +458,6 @@ async fn uploaded_certs(client: &Client) -> Result<bool, KubeError> {
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn readyz_names_what_fails() {
-        let body = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]poststarthook/x failed\nreadyz check failed\n";
-        let seen = readyz_of(quorate_kube::Readyz {
-            status: 500,
-            body: body.to_owned(),
-        });
-        assert!(!seen.ready);
-        assert_eq!(
-            seen.failing,
-            ["etcd", "poststarthook/x"].map(str::to_owned).into()
-        );
-    }
 
     #[test]
     fn pods_of_cluster_dns_count_more_than_an_outdated_status() {

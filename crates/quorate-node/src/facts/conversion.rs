@@ -15,8 +15,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use super::{
-    ETCD_DATA, PATIENCE, api::readyz_of, began, blocked, blocking, connections, endpoint, homes,
-    in_time, no_answer, pki, plain_http, seen,
+    ETCD_DATA, PATIENCE, began, blocked, blocking, connections, endpoint, homes, in_time,
+    no_answer, pki, plain_http, readyz::readyz_of, seen,
 };
 use crate::{
     clients,

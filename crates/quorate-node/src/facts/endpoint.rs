@@ -17,7 +17,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{PATIENCE, api::readyz_of, in_time};
+use super::{PATIENCE, in_time, readyz::readyz_of};
 use crate::{clients, command::Tools, hosts_file, paths::Paths, random, resolve};
 
 /// A name that every cluster DNS can resolve.

@@ -30,6 +30,7 @@ mod outdated;
 mod pki;
 mod plain_http;
 mod ports;
+mod readyz;
 mod runtime;
 mod start_time;
 mod static_pods;
