@@ -70,6 +70,12 @@ pub fn text(report: &Report<'_>, paint: Paint) -> String {
         for (label, text) in [("why:", &finding.why), ("fix:", &finding.fix)] {
             out += &format!("    {} {text}\n", paint.paint(Style::Bold, label));
         }
+        // A script that searches the output for the earlier name still finds it.
+        let earlier = finding.code.json_name();
+        if earlier != finding.code.name() {
+            let note = paint.paint(Style::Bold, "note:");
+            out += &format!("    {note} formerly {word}[{earlier}], and still so in JSON\n");
+        }
     }
     let mut rest: BTreeMap<String, usize> = BTreeMap::new();
     for finding in findings.iter().skip(FINDINGS_SHOWN_MAX) {
@@ -125,7 +131,8 @@ mod tests {
             shown.starts_with("error[control-plane-node-destroyed]"),
             "{shown}"
         );
-        assert_eq!(shown.lines().count(), 4 * FINDINGS_SHOWN_MAX + 2);
+        assert_eq!(shown.lines().count(), 4 * FINDINGS_SHOWN_MAX + 3);
+        assert!(shown.contains("error[master-destroyed]"), "{shown}");
         let end =
             "protection-lifted: 281 more, which `-o json` names\nplan: 1 error, 300 warnings\n";
         assert!(shown.ends_with(end), "{shown}");
