@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::Hashed;
 
-/// The format that this version writes. Format 1 is the backup of a conversion, an uncompressed tar file.
+/// The format that this version writes. Format 1 is an uncompressed tar file, which earlier releases wrote before a conversion.
 const FORMAT: u64 = 2;
 
 /// The name of the description.
@@ -44,7 +44,9 @@ const ENTRIES_MAX: usize = 50_000;
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// It is not compressed, like format 1.
-    #[error("it was not made by `quorate backup`; the backup of a conversion can only be unpacked")]
+    #[error(
+        "it is not compressed; format 1, the conversion backup of earlier releases, can only be unpacked"
+    )]
     NotCompressed,
     /// A later version wrote it.
     #[error(

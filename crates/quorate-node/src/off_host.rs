@@ -1,25 +1,24 @@
-//! Transfers the backup of a conversion from its host as a tar archive. It is sealed with age while it is read, so no other copy is in plaintext.
-//! [`send_backup`] runs on the host, and [`read_backup`] opens the copy on the operator's machine.
+//! Transfers the backup of a conversion from its host. [`send_backup`] runs on the host, and writes the same archive as `quorate backup create`.
+//! [`read_backup`] opens format 1, the uncompressed tar file that earlier releases sent.
 
 use std::{
-    collections::BTreeSet,
-    fs::{self, File},
+    collections::BTreeMap,
+    fs,
     io::{self, Read, Write},
     os::unix::fs::DirBuilderExt as _,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
-use quorate_backup::{
-    archive::{Entry, SNAPSHOT},
-    keys::{self, KeyError},
-};
+use quorate_backup::archive::{self, Entry, SNAPSHOT};
 use quorate_plan::{observation::Backup, wire::BACKUP_PART_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
+    backup::take::{Origin, Taken},
     durable::{self, FileError},
-    facts::{self, KEPT, NOTE, RECEIPT, kept},
+    error::ActionError,
+    facts::{self, KEPT, NOTE, kept},
     paths::Paths,
     shown,
 };
@@ -33,16 +32,10 @@ const SUM_BYTES: u64 = 32;
 /// Maximum size of a record in an archive, in bytes.
 const NOTE_BYTES_MAX: u64 = 8 << 20;
 
-/// Why a backup was not sealed or not opened. The message never contains its content.
+/// Why a backup of format 1 was not opened. The message never contains its content.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// It could not be encrypted or decrypted.
-    #[error(transparent)]
-    Key(#[from] KeyError),
-    /// There is no backup, or it is incomplete.
-    #[error("there is no backup on this host: run `quorate convert` first")]
-    Nothing,
     /// The snapshot on the disk differs from the verified one.
     #[error(
         "etcd's snapshot is damaged: expected the hash {expected}, seen {seen}; look at that host's disk"
@@ -76,72 +69,52 @@ pub(crate) fn offer(paths: &Paths) -> Result<Option<Offer>, FileError> {
     durable::read_json(&kept(paths, OFFER))
 }
 
-/// Seals the backup on this host for the recipients and writes it to `out` in parts: a length (u32, big endian) and that many bytes. The end is a
-/// length of 0, the total number of bytes (u64, big endian) and their SHA-256. If the snapshot differs from the verified one, the end is missing.
+/// Takes a verified backup, adds the originals of the conversion, encrypts it for the recipients and writes it to `out` in parts: a length (u32, big
+/// endian) and that many bytes. The end is a length of 0, the total number of bytes (u64, big endian) and their SHA-256.
 ///
 /// # Errors
-/// See [`BackupError`].
-pub fn send_backup(
+/// If no conversion has saved its originals here, the backup fails, or the connection closes. The end is missing then.
+pub async fn send_backup(
     paths: &Paths,
     recipients: &[String],
     out: impl Write,
-) -> Result<(), BackupError> {
-    let backup = facts::backup(paths)?.ok_or(BackupError::Nothing)?;
-    let mut sealed = keys::encrypt(recipients, Parts::new(out))?;
+) -> Result<(), ActionError> {
+    let (Some(mark), Some(_)) = (facts::mark(paths)?, facts::backup(paths)?) else {
+        return Err(ActionError::unexpected(
+            "the original settings of a conversion on this host",
+            "none",
+            "run `quorate convert` first",
+        ));
+    };
+    let taken = Taken::new(paths, &mark.cluster, &mark.node, Origin::Member, &|_| {});
+    // It holds the lock for backups, so the offer of an earlier transfer cannot replace that of this one.
+    let mut taken = Box::pin(taken).await?;
+    taken.files.extend(originals(paths)?);
     durable::remove(&kept(paths, OFFER))?;
-    let mut archive = tar::Builder::new(&mut sealed);
-    archive.sparse(false);
-    archive.follow_symlinks(false);
-    pack(&mut archive, &paths.state(KEPT), Path::new(""), &backup)?;
-    archive.into_inner().map_err(BackupError::Stream)?;
-    let parts = sealed.finish().map_err(BackupError::Stream)?;
-    let offer = parts.end().map_err(BackupError::Stream)?;
+    let offer = taken.write(recipients, Parts::new(out))?.end();
+    let offer = offer.map_err(FileError::new("send the archive from", &paths.state(KEPT)))?;
     Ok(durable::write_json(&kept(paths, OFFER), &offer)?)
 }
 
-/// Appends the content of a folder, ordered by name, without the records of transfers.
-fn pack(
-    archive: &mut tar::Builder<impl Write>,
-    root: &Path,
-    below: &Path,
-    backup: &Backup,
-) -> Result<(), BackupError> {
-    let folder = root.join(below);
-    let entries = fs::read_dir(&folder)
-        .and_then(|entries| entries.collect::<io::Result<Vec<_>>>())
-        .map_err(FileError::new("read", &folder))?;
-    let names: BTreeSet<_> = entries.iter().map(fs::DirEntry::file_name).collect();
-    for name in names {
-        let (name, path) = (below.join(&name), folder.join(&name));
-        if [OFFER, RECEIPT].iter().any(|own| name == Path::new(own)) {
+/// The saved originals that other backups lack, by their names in the archive. They are outside its `files`, so a restore never installs them.
+fn originals(paths: &Paths) -> Result<BTreeMap<String, PathBuf>, FileError> {
+    let mut found = BTreeMap::new();
+    let mut open = vec!["files".to_owned(), "objects".to_owned()];
+    while let Some(name) = open.pop() {
+        let path = kept(paths, &name);
+        if path.is_symlink() || name == "files/etc/kubernetes" || !archive::is_valid_name(&name) {
             continue;
         }
-        let meta = fs::symlink_metadata(&path).map_err(FileError::new("look at", &path))?;
-        let mut header = tar::Header::new_gnu();
-        header.set_metadata(&meta);
-        if meta.is_dir() {
-            archive
-                .append_data(&mut header, &name, io::empty())
-                .map_err(BackupError::Stream)?;
-            pack(archive, root, &name, backup)?;
-        } else if meta.is_symlink() {
-            let target = fs::read_link(&path).map_err(FileError::new("follow", &path))?;
-            header.set_size(0);
-            archive
-                .append_link(&mut header, &name, target)
-                .map_err(BackupError::Stream)?;
-        } else if meta.is_file() {
-            let file = File::open(&path).map_err(FileError::new("read", &path))?;
-            let mut file = Summed::new(file, meta.len());
-            archive
-                .append_data(&mut header, &name, &mut file)
-                .map_err(BackupError::Stream)?;
-            if name == Path::new(SNAPSHOT) {
-                file.verify(backup)?;
+        if path.is_dir() {
+            for entry in fs::read_dir(&path).map_err(FileError::new("read", &path))? {
+                let entry = entry.map_err(FileError::new("read", &path))?;
+                open.push(format!("{name}/{}", entry.file_name().to_string_lossy()));
             }
+        } else if path.is_file() {
+            found.insert(format!("{KEPT}/{name}"), path);
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// Calculates the hash of a snapshot while it is read, and keeps the hash at its end.
@@ -160,24 +133,6 @@ impl<R> Summed<R> {
             left: bytes.saturating_sub(SUM_BYTES),
             digest: Sha256::new(),
             end: Vec::new(),
-        }
-    }
-
-    fn verify(self, backup: &Backup) -> Result<(), BackupError> {
-        let expected = match &backup.snapshot {
-            Some(snapshot) => snapshot.sha256.clone(),
-            None => {
-                return Err(BackupError::Senseless(
-                    "a snapshot that no note names".into(),
-                ));
-            }
-        };
-        let seen = facts::hex(&self.digest.finalize());
-        let own = facts::hex(&self.end);
-        if seen == expected && own == expected {
-            Ok(())
-        } else {
-            Err(BackupError::Snapshot { expected, seen })
         }
     }
 }
@@ -267,7 +222,7 @@ pub struct BackupContents {
     pub snapshot: Option<(u64, String)>,
 }
 
-/// Reads a decrypted backup of a conversion completely, so that the result describes a complete backup. If `into` is set, extracts it to a new folder with
+/// Reads a decrypted backup of format 1 completely, so that the result describes a complete backup. If `into` is set, extracts it to a new folder with
 /// that path.
 ///
 /// # Errors
@@ -370,19 +325,10 @@ pub fn read_backup(opened: impl Read, into: Option<&Path>) -> Result<BackupConte
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
-    use quorate_backup::keys::Identities;
+    use quorate_backup::keys::{self, Identities, KeyError};
 
     use super::*;
     use crate::testing::{self, Machine};
-
-    fn open(
-        sealed: &[u8],
-        file: &Path,
-        text: &str,
-        into: Option<&Path>,
-    ) -> Result<BackupContents, BackupError> {
-        read_backup(Identities::parse(file, text)?.decrypt(sealed)?, into)
-    }
 
     fn snapshot() -> (Vec<u8>, String) {
         // Longer than a part, and than a chunk of age.
@@ -437,128 +383,106 @@ mod tests {
         }
     }
 
-    fn identity() -> (String, String) {
-        let (text, recipient) = Identities::generate();
-        (text.to_string(), recipient)
+    /// The archive of format 1, before its encryption.
+    fn format_1(machine: &Machine) -> Vec<u8> {
+        let mut archive = tar::Builder::new(Vec::new());
+        archive.follow_symlinks(false);
+        let path = |name: &str| kept(&machine.paths, name);
+        for name in [NOTE, SNAPSHOT] {
+            archive.append_path_with_name(path(name), name).unwrap();
+        }
+        archive.append_dir_all("files", path("files")).unwrap();
+        archive.into_inner().unwrap()
     }
 
     #[test]
-    fn it_leaves_sealed_and_can_be_opened_and_unpacked() {
-        let machine = kept_master();
-        let (text, recipient) = identity();
-        let file = Path::new("key");
-        assert_eq!(
-            Identities::parse(file, &text).unwrap().recipients(),
-            [recipient.as_str()]
-        );
-        let mut stream = Vec::new();
-        send_backup(&machine.paths, &[recipient], &mut stream).unwrap();
-        let sealed = joined(&stream).unwrap();
-        let offer = offer(&machine.paths).unwrap().unwrap();
-        assert_eq!(offer.bytes, sealed.len() as u64);
-        assert!(sealed.starts_with(b"age-encryption.org/v1\n"));
-        let secret = b"very secret";
-        assert!(!stream.windows(secret.len()).any(|window| window == secret));
-
-        let contents = open(sealed.as_slice(), file, &text, None).unwrap();
+    fn format_1_is_opened_and_unpacked() {
+        let plain = format_1(&kept_master());
+        let contents = read_backup(plain.as_slice(), None).unwrap();
         let (bytes, sha256) = snapshot();
         assert_eq!(contents.snapshot, Some((bytes.len() as u64, sha256)));
-        let names: Vec<&str> = contents
-            .entries
-            .iter()
-            .map(|entry| entry.path.as_str())
-            .collect();
-        assert!(
-            names.contains(&"files/etc/kubernetes/pki/ca.key"),
-            "{names:?}"
-        );
-        assert!(!names.contains(&OFFER), "{names:?}");
 
         let folder = tempfile::tempdir().unwrap();
         let into = folder.path().join("opened");
-        open(sealed.as_slice(), file, &text, Some(&into)).unwrap();
+        read_backup(plain.as_slice(), Some(&into)).unwrap();
         assert_eq!(fs::read(into.join("etcd.snapshot")).unwrap(), bytes);
         let key = into.join("files/etc/kubernetes/pki/ca.key");
-        assert_eq!(fs::read(&key).unwrap(), secret);
+        assert_eq!(fs::read(&key).unwrap(), b"very secret");
         assert_eq!(fs::metadata(&key).unwrap().mode() & 0o777, 0o600);
         assert!(into.join("files/etc/kubernetes/link").is_symlink());
         assert_eq!(fs::metadata(&into).unwrap().mode() & 0o777, 0o700);
-        let again = open(sealed.as_slice(), file, &text, Some(&into));
+        let again = read_backup(plain.as_slice(), Some(&into));
         assert!(again.is_err(), "written over what is there");
     }
 
     #[test]
-    fn only_a_recipient_opens_it_and_damage_is_told() {
+    fn a_damaged_snapshot_in_format_1_is_refused() {
         let machine = kept_master();
-        let (text, recipient) = identity();
-        let (other, second) = identity();
-        let file = Path::new("key");
+        let (mut bytes, _) = snapshot();
+        bytes[5] ^= 1;
+        machine.write("/var/lib/quorate/conversion/etcd.snapshot", &bytes);
+        let read = read_backup(format_1(&machine).as_slice(), None);
+        assert!(matches!(read, Err(BackupError::Snapshot { .. })));
+    }
+
+    #[test]
+    fn only_recipients_open_the_parts_and_damage_is_reported() {
+        let [one, other, stranger] = [(); 3].map(|()| Identities::generate());
+        let parse = |text: &str| Identities::parse(Path::new("key"), text);
         let mut stream = Vec::new();
-        send_backup(&machine.paths, &[recipient, second], &mut stream).unwrap();
+        let recipients = [one.1.clone(), other.1.clone()];
+        let mut out = keys::encrypt(&recipients, Parts::new(&mut stream)).unwrap();
+        out.write_all(&format_1(&kept_master())).unwrap();
+        let offer = out.finish().unwrap().end().unwrap();
         let sealed = joined(&stream).unwrap();
-        for one in [&text, &other] {
-            open(sealed.as_slice(), file, one, None).unwrap();
+        assert_eq!(offer.bytes, sealed.len() as u64);
+
+        for (text, _) in [&one, &other] {
+            let identities = parse(text).unwrap();
+            let read = |bytes: &[u8]| read_backup(identities.decrypt(bytes).unwrap(), None);
+            read(&sealed).unwrap();
+            read(&sealed[..sealed.len() - 1]).unwrap_err();
+            let mut flipped = sealed.clone();
+            flipped[300 << 10] ^= 1;
+            read(&flipped).unwrap_err();
         }
-        let stranger = open(sealed.as_slice(), file, &identity().0, None);
-        assert!(matches!(
-            stranger,
-            Err(BackupError::Key(KeyError::Decrypt(_)))
-        ));
-        let nobody = open(sealed.as_slice(), file, "# nothing\n", None);
-        assert!(matches!(
-            nobody,
-            Err(BackupError::Key(KeyError::Identity(_)))
-        ));
-        let cut = &sealed[..sealed.len() - 1];
-        assert!(open(cut, file, &text, None).is_err());
         // Without the check, the library would search minutes for the end of this header.
         let endless = [
             b"age-encryption.org/v1\n-> X25519 ".as_slice(),
             &[b'A'; 60_000],
         ]
         .concat();
-        let endless = open(endless.as_slice(), file, &text, None);
-        assert!(matches!(
-            endless,
-            Err(BackupError::Key(KeyError::Decrypt(_)))
-        ));
-        let mut flipped = sealed.clone();
-        flipped[300 << 10] ^= 1;
-        assert!(open(flipped.as_slice(), file, &text, None).is_err());
-        let no_age = open(&b"hello"[..], file, &text, None);
-        assert!(matches!(
-            no_age,
-            Err(BackupError::Key(KeyError::Decrypt(_)))
-        ));
+        let stranger = parse(&stranger.0).unwrap();
+        for bytes in [sealed.as_slice(), endless.as_slice(), b"hello".as_slice()] {
+            assert!(matches!(stranger.decrypt(bytes), Err(KeyError::Decrypt(_))));
+        }
+        assert!(matches!(parse("# nothing\n"), Err(KeyError::Identity(_))));
+        let encrypt = |to: &[String]| keys::encrypt(to, io::sink()).err();
+        assert!(matches!(encrypt(&[]), Some(KeyError::Encrypt(_))));
+        let invalid = encrypt(&["age1\u{1b}".into()]);
+        assert!(matches!(invalid, Some(KeyError::Recipient(_))));
     }
 
     #[test]
-    fn a_damaged_snapshot_has_no_end() {
+    fn the_archive_gets_the_originals_that_other_backups_lack() {
         let machine = kept_master();
-        let (mut bytes, _) = snapshot();
-        bytes[5] ^= 1;
-        machine.write("/var/lib/quorate/conversion/etcd.snapshot", &bytes);
-        let mut stream = Vec::new();
-        let sent = send_backup(&machine.paths, &[identity().1], &mut stream);
-        assert!(matches!(sent, Err(BackupError::Snapshot { .. })));
-        assert!(joined(&stream).is_none());
-        assert_eq!(offer(&machine.paths).unwrap(), None);
+        for name in ["files/etc/hosts", "objects/kube-proxy.json", OFFER] {
+            machine.write(&format!("/var/lib/quorate/conversion/{name}"), "{}");
+        }
+        assert_eq!(
+            Vec::from_iter(originals(&machine.paths).unwrap().into_keys()),
+            [
+                "conversion/files/etc/hosts",
+                "conversion/objects/kube-proxy.json"
+            ]
+        );
     }
 
-    #[test]
-    fn nothing_is_sent_of_what_was_not_kept_or_to_nobody() {
-        let mut stream = Vec::new();
-        let sent = send_backup(&testing::machine().paths, &[identity().1], &mut stream);
-        assert!(matches!(sent, Err(BackupError::Nothing)));
-        let machine = kept_master();
-        let sent = send_backup(&machine.paths, &["age1\u{1b}".into()], &mut stream);
-        assert!(matches!(
-            sent,
-            Err(BackupError::Key(KeyError::Recipient(_)))
-        ));
-        let sent = send_backup(&machine.paths, &[], &mut stream);
-        assert!(matches!(sent, Err(BackupError::Key(KeyError::Encrypt(_)))));
+    #[tokio::test]
+    async fn nothing_is_sent_without_a_conversion() {
+        let (machine, mut stream) = (testing::machine(), Vec::new());
+        let sent = send_backup(&machine.paths, &[Identities::generate().1], &mut stream).await;
+        assert!(sent.unwrap_err().to_string().contains("original settings"));
         assert!(stream.is_empty());
-        keys::recipient("age1nothing").unwrap_err();
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::schedule::BackupSummary;
 use crate::{
-    NodeName,
+    NodeName, Spec,
     kubeadm_output::{KubeadmConfig, Manifest},
     schedule::BackupSchedule,
 };
@@ -39,4 +39,22 @@ pub struct BackupDescription {
     pub images: BTreeSet<String>,
     /// The backup schedule of the node.
     pub schedule: Option<BackupSchedule>,
+}
+
+impl BackupDescription {
+    /// Whether this backup is from before a conversion to the cluster of the file, and the file still has the address of the original node. The
+    /// restored kube-proxy connects to that address until `quorate convert` switches it again.
+    pub fn precedes_conversion_to(&self, spec: &Spec) -> bool {
+        let endpoint = self.kubeadm.endpoint.as_str();
+        let is_original = |address: IpAddr| {
+            let own = [
+                String::new(),
+                address.to_string(),
+                format!("{address}:6443"),
+            ];
+            self.addresses.contains(&address) && own.iter().any(|one| one == endpoint)
+        };
+        endpoint != spec.endpoint.to_string()
+            && spec.peers().iter().any(|peer| is_original(peer.address))
+    }
 }

@@ -234,6 +234,27 @@ async fn backups_of_other_clusters_and_versions_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_from_before_a_conversion_needs_the_original_address() {
+    let cluster = Cluster::default();
+    let (world, mut backup) = backed_up(cluster).await;
+    let own = *backup.addresses.first().unwrap();
+    let gone = "192.0.2.1".parse().unwrap();
+    for (endpoint, address, fits) in [
+        (String::new(), own, true),
+        (format!("{own}:6443"), own, true),
+        (String::new(), gone, false),
+        (format!("{gone}:6443"), own, false),
+    ] {
+        backup.kubeadm.endpoint = endpoint;
+        backup.addresses = [address].into();
+        let (intent, _) = restoring(&world, cluster.intent(), &backup);
+        let refused = plan(&intent, &world.observe(&intent)).refused;
+        let mismatch = matches!(refused[..], [Refusal::BackupMismatch { .. }]);
+        assert_eq!((refused.is_empty(), mismatch), (fits, !fits), "{refused:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_node_needs_the_flags_of_the_backup() {
     let cluster = Cluster::default();
     let (mut world, mut backup) = backed_up(cluster).await;

@@ -1,14 +1,16 @@
 //! Hosts and nodes have fully qualified names, as on AWS. `quorate adopt` reports a worker that the cluster file leaves out. Then the cluster is
-//! converted, and its workers stay Ready after the first control-plane node is lost.
+//! converted, restored from the backup of the conversion, and converted again. Its workers stay Ready after the first control-plane node is lost.
 
 use std::{fs, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use quorate_testkit::conform::Happened;
 
 use crate::{
     bring_up::healthy,
-    conversion::{Before, api, balancer_hosts, file_of, pinned},
+    conversion::{Before, api, balancer_hosts, endpoint, file_of, pinned},
     foreign::{Foreign, Names, Shape},
+    judge::Api,
     stage::{Stage, said},
 };
 
@@ -40,6 +42,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let api = api(stage, hosts, file, NAME)?;
     api.whole(stage, hosts, &MASTERS, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
+    from_its_backup(stage, &api, file)?;
+    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
 
     hosts.power_off(MASTERS[0])?;
     api.misses(stage, MASTERS[0]);
@@ -50,6 +54,33 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             .all(|worker| api.ready(stage).is_ok_and(|ready| ready.contains(*worker))),
     );
     Ok(())
+}
+
+/// Restores the backup that the conversion took on all three nodes, and converts the restored cluster.
+fn from_its_backup(stage: &mut Stage, api: &Api, file: &str) -> Result<()> {
+    let folder = format!("state/quorate/clusters/{NAME}/backups");
+    let backup = fs::read_dir(stage.directory.join(folder))?.next();
+    let backup = backup.context("the conversion has saved no backup")??;
+    let backup = backup.path().display().to_string();
+    let uses_endpoint = |stage: &Stage| -> Result<[bool; 2]> {
+        let has = |name| -> Result<bool> {
+            let get = ["-n", "kube-system", "get", "configmap", name, "-o", "yaml"];
+            Ok(api.kubectl(stage, &get)?.contains(&endpoint(NAME)))
+        };
+        Ok([has("kubeadm-config")?, has("kube-proxy")?])
+    };
+    let restored = stage.succeed(&["restore", &backup, "--yes", "-f", file])?;
+    stage.check(
+        "the restore names the next command",
+        said(&restored).contains("run `quorate convert` after the restore"),
+    );
+    let seen = uses_endpoint(stage)?;
+    stage.check_eq("the configuration is the original", &seen, &[false; 2]);
+    stage.tell(NAME, Happened::ByHand);
+    stage.succeed(&["convert", "--yes", "-f", file])?;
+    let seen = uses_endpoint(stage)?;
+    stage.check_eq("it has the endpoint again", &seen, &[true; 2]);
+    healthy(stage, file, Duration::from_secs(120))
 }
 
 /// Checks that a worker is reported that the cluster file leaves out. It would continue to use the old address.

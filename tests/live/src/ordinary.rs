@@ -177,9 +177,14 @@ fn off_host(stage: &mut Stage, name: &str) -> Result<()> {
     stage.check("only its owner reads it and the identity", private);
     let path = file.display().to_string();
     let shown = said(&stage.succeed(&["backup", "show", &path])?);
-    let listed = ["etcd.snapshot", "files/etc/kubernetes/pki/ca.key"]
-        .iter()
-        .all(|name| shown.contains(name));
+    let listed = [
+        "etcd.snapshot",
+        "files/etc/kubernetes/pki/ca.key",
+        "conversion/objects/kubeadm-config.json",
+        "SHA256SUMS",
+    ]
+    .iter()
+    .all(|name| shown.contains(name));
     stage.check("`quorate backup show` lists what is in it", listed);
     let into = stage.directory.join("unpacked");
     stage.succeed(&["backup", "unpack", &path, &into.display().to_string()])?;

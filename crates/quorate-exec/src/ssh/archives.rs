@@ -28,7 +28,7 @@ use super::{
 };
 
 /// How long a host may work on a database without a message. SSH notices a lost connection much earlier.
-const SILENCE_MAX: Duration = Duration::from_secs(7200);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(7200);
 
 /// The backup of a restore on this machine.
 #[derive(Clone)]

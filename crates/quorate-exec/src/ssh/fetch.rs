@@ -14,11 +14,14 @@ use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
 use sha2::{Digest as _, Sha256};
 use tokio::{
     fs::File,
-    io::{AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _},
+    io::{
+        AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _,
+    },
     time::{Instant, timeout},
 };
 
 use super::{
+    archives::SILENCE_MAX,
     channel::{GREETING_MAX, Process, greeting},
     command::{Control, SshAccess, backup_script},
     failure::SshFailure,
@@ -75,6 +78,7 @@ impl Backups {
         let mut process = Process::start(control, access, &backup_script(hash, &recipients))?;
         drop(process.stdin.take());
         greeted(&mut process, hash).await?;
+        first_byte(&mut process, progress).await?;
         let (bytes, sha256) = download(&mut process, &partial, progress).await?;
         let name = format!("{}-{}.age", stem(node), &sha256[..12]);
         let path = self.folder.join(name);
@@ -94,6 +98,28 @@ impl Backups {
             file: path.display().to_string(),
         })
     }
+}
+
+/// Waits while the host takes and verifies its backup. The download reports a host that has ended instead.
+async fn first_byte(
+    process: &mut Process,
+    progress: &mut dyn FnMut(String),
+) -> Result<(), SshFailure> {
+    const REPORT_EVERY: Duration = Duration::from_secs(10);
+    let began = Instant::now();
+    while timeout(REPORT_EVERY, process.stdout.fill_buf())
+        .await
+        .is_err()
+    {
+        let waited_s = began.elapsed().as_secs();
+        if waited_s > SILENCE_MAX.as_secs() {
+            return Err(SshFailure::TimedOut {
+                detail: format!("no backup within {} s", SILENCE_MAX.as_secs()),
+            });
+        }
+        progress(format!("taking and verifying the backup: {waited_s} s"));
+    }
+    Ok(())
 }
 
 /// Waits for the greeting of the binary with this hash.

@@ -8,6 +8,6 @@ pub(crate) mod programs;
 pub(crate) mod scheduled;
 pub(crate) mod secrets;
 pub(crate) mod snapshot;
-mod take;
+pub(crate) mod take;
 pub(crate) mod transfer;
 pub(crate) mod trial;

@@ -37,7 +37,7 @@ const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 
 /// Where a snapshot comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// The running member, which must reach a quorum.
     Member,
     /// A copy of the member's data directory. Without a quorum, etcd does not change its data.
@@ -74,14 +74,15 @@ impl Drop for WorkFolder {
 }
 
 /// A verified backup that is not encrypted yet.
-pub(super) struct Taken {
+pub(crate) struct Taken {
     pub(super) description: BackupDescription,
-    files: BTreeMap<String, PathBuf>,
+    /// The content of the archive, by the names in it.
+    pub(crate) files: BTreeMap<String, PathBuf>,
     folder: WorkFolder,
 }
 
 impl Taken {
-    pub(super) async fn new(
+    pub(crate) async fn new(
         paths: &Paths,
         cluster: &ClusterName,
         node: &NodeName,
@@ -178,7 +179,7 @@ impl Taken {
     }
 
     /// Writes the encrypted archive.
-    pub(super) fn write<W: Write>(&self, recipients: &[String], out: W) -> Result<W, ActionError> {
+    pub(crate) fn write<W: Write>(&self, recipients: &[String], out: W) -> Result<W, ActionError> {
         let mut encrypted = keys::encrypt(recipients, out)?;
         let written = archive::write(&mut encrypted, &self.description, &self.files)
             .and_then(|()| encrypted.finish());

@@ -130,11 +130,13 @@ fn fits(intent: &Intent, seen: &Observation, backup: &BackupDescription) -> Resu
         &backup.kubeadm.kubernetes,
         &spec.kubernetes,
     )?;
-    same(
-        "endpoint",
-        &backup.kubeadm.endpoint,
-        &spec.endpoint.to_string(),
-    )?;
+    if !backup.precedes_conversion_to(spec) {
+        same(
+            "endpoint",
+            &backup.kubeadm.endpoint,
+            &spec.endpoint.to_string(),
+        )?;
+    }
     let workers = spec.workers.keys().filter(|node| seen.host(node).is_ok());
     for node in spec.control_plane.keys().chain(workers) {
         let facts = seen.host(node)?;

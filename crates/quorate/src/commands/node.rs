@@ -59,7 +59,12 @@ pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure
                 .await
                 .map_err(|error| Failure::from_error(Exit::Unexpected, &error))
         }
-        Command::Backup { to } => give_backup(to),
+        Command::Backup { to } => {
+            greet(&mut std::io::stdout())?;
+            quorate_node::send_backup(&Paths::host(), to, std::io::stdout())
+                .await
+                .map_err(failed)
+        }
         Command::SendArchive => {
             greet(&mut std::io::stdout())?;
             let order = serde_json::from_reader(std::io::stdin())
@@ -92,14 +97,6 @@ fn greet(out: &mut impl std::io::Write) -> Result<(), Failure> {
     let own = own_binary()?;
     let greeted = writeln!(out, "{GREETING} {}", own.hash()).and_then(|()| out.flush());
     greeted.map_err(|error| Failure::from_error(Exit::Unexpected, &error))
-}
-
-/// Sends the backup. This may block, because the process does nothing else.
-fn give_backup(to: &[String]) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
-    greet(&mut out)?;
-    quorate_node::send_backup(&Paths::host(), to, out)
-        .map_err(|error| Failure::from_error(Exit::Unexpected, &error))
 }
 
 async fn answer_one(console: &mut Console) -> Result<(), Failure> {

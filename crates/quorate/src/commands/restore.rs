@@ -75,6 +75,9 @@ pub async fn run(
         "Verified the {}",
         show::backup::summary(&backup.summary)
     ));
+    if backup.precedes_conversion_to(&cluster.spec) {
+        console.warn("this backup is from before the conversion: run `quorate convert` after the restore, to switch the restored cluster to its endpoint");
+    }
     cluster.restore.get_or_init(|| source);
     let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;

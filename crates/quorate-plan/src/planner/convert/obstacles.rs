@@ -310,13 +310,14 @@ fn room_for_backup(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<()
     let machine = foreign.facts.machine.get()?;
     let (free, needed) = (
         machine.disk_free_bytes,
-        needed_for_snapshot(etcd.db_bytes, machine.disk_bytes),
+        // The snapshot that stays on the host, that of the archive, and its test restore.
+        needed_for_snapshot(etcd.db_bytes.saturating_mul(3), machine.disk_bytes),
     );
     if free < needed {
         found.push(obstacle(
             format!("free space of /var/lib on {node}"),
             format!(
-                "{} MiB are free, but {} MiB are needed to keep a snapshot of etcd, which has {} MiB",
+                "{} MiB are free, but {} MiB are needed to keep and verify a snapshot of etcd, which has {} MiB",
                 free >> 20,
                 needed >> 20,
                 etcd.db_bytes >> 20

@@ -80,7 +80,7 @@ struct Opened {
     file: String,
     #[serde(flatten)]
     contents: BackupContents,
-    /// `None`: the backup of a conversion.
+    /// `None`: it has format 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupDescription>,
     /// `None`: it was not restored.
