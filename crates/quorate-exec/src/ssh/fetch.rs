@@ -350,6 +350,8 @@ async fn take(
             "other bytes than the host says it gave".into(),
         ));
     }
+    // Only `flush` reports an error of the last write.
+    to.flush().await.map_err(Broken::Here)?;
     to.sync_all().await.map_err(Broken::Here)?;
     Ok(Taken {
         bytes,
