@@ -166,6 +166,7 @@ fn turned(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
 }
 
 /// Adds two control-plane nodes to the cluster file. While one of the existing three is down, a play lets neither join. Once it is up, both join.
+/// That play also sets the backup schedule of the file.
 fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     for (host, number) in LATER {
         hosts.grow(host, number)?;
@@ -177,7 +178,7 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
         .collect();
     let larger = text.replace("workers:\n", &format!("{added}workers:\n"));
     anyhow::ensure!(larger != text, "the cluster file has workers");
-    fs::write(file, larger)?;
+    fs::write(file, larger + "backups: {}\n")?;
     trust(stage, hosts, file, &LATER)?;
 
     hosts.power_off("cp-3")?;
@@ -215,6 +216,11 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     );
     let masters = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
     api.whole(stage, hosts, &masters, &["w-1"])?;
+    let scheduled = "systemctl is-active quorate-backup.timer; ls /var/lib/quorate/backups/*.age";
+    stage.check(
+        "each control-plane node has a timer and a backup",
+        masters.iter().all(|node| hosts.holds(node, scheduled)),
+    );
     fs::write(file, text)?;
     Ok(())
 }
