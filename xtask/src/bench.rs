@@ -20,9 +20,15 @@ pub struct Options {
     /// The benchmark.
     #[arg(value_enum)]
     name: Name,
-    /// Repetitions of each measurement.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=50))]
-    rounds: u16,
+    /// Repetitions of each measurement. Default: 5, and 3 for `snapshot`.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
+    rounds: Option<u16>,
+    /// For `snapshot`: the data that is added to etcd, in MiB. etcd's quota is 2,048 MiB.
+    #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=1600))]
+    mib: u16,
+    /// For `snapshot`: repetitions of the recovery, the restores and the defragmentations, which take minutes.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=50))]
+    outages: u16,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -41,6 +47,8 @@ enum Name {
     LbSoak,
     /// Power off leaders, with default and with tuned timers: the gap in writes, and the time until a new pod runs.
     Failover,
+    /// Back up, verify, restore, recover and defragment, beside etcdctl and etcdutl: time, memory, and the gap in writes.
+    Snapshot,
 }
 
 /// The Python packages of Ansible and Mitogen.
@@ -51,14 +59,19 @@ const ANSIBLE: &str = "ansible-core==2.19.14 mitogen==0.3.54";
 /// # Errors
 /// If this machine cannot run local hosts, or a build fails.
 pub fn run(options: &Options) -> Result<ExitCode> {
+    let rounds = options.rounds.unwrap_or(match options.name {
+        Name::Snapshot => 3,
+        _ => 5,
+    });
     let case = match options.name {
         Name::Replace => "bench-replace",
         Name::Orchestrate => "bench-orchestrate",
         Name::Convert => "bench-convert",
         Name::Failover => "bench-failover",
-        Name::Scale => return scale::run(options.rounds),
-        Name::Lb => return bench_lb::run("compare", options.rounds),
-        Name::LbSoak => return bench_lb::run("soak", options.rounds),
+        Name::Snapshot => "bench-snapshot",
+        Name::Scale => return scale::run(rounds),
+        Name::Lb => return bench_lb::run("compare", rounds),
+        Name::LbSoak => return bench_lb::run("soak", rounds),
     };
     let mut progress = Progress::new(5);
     machine::ensure_packages(&mut progress, true)?;
@@ -69,9 +82,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let quorate = build::quorate(&mut progress)?;
     let bundle = build::bundle(&mut progress, &quorate, build::KUBERNETES)?;
     let variables = match options.name {
-        Name::Replace | Name::Convert | Name::Failover | Name::Scale | Name::Lb | Name::LbSoak => {
-            Vec::new()
-        }
+        Name::Replace
+        | Name::Convert
+        | Name::Failover
+        | Name::Snapshot
+        | Name::Scale
+        | Name::Lb
+        | Name::LbSoak => Vec::new(),
         Name::Orchestrate => plays(&mut progress)?,
     };
     let status = Command::new(program)
@@ -80,7 +97,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         .current_dir(build::root())
         .env("QUORATE_BINARY", quorate)
         .env("QUORATE_BUNDLE", bundle)
-        .env("QUORATE_ROUNDS", options.rounds.to_string())
+        .env("QUORATE_ROUNDS", rounds.to_string())
+        .env("QUORATE_MIB", options.mib.to_string())
+        .env("QUORATE_OUTAGES", options.outages.to_string())
         .status()?;
     Ok(if status.success() {
         ExitCode::SUCCESS

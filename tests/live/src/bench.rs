@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use quorate_testkit::conform::Happened;
 
 use crate::{
-    Case, bench_convert, bench_orchestrate,
+    Case, bench_convert, bench_orchestrate, bench_snapshot,
     judge::{ETCDCTL, leader, members, voters},
     kin::IGNORED,
     masters::Masters,
@@ -71,6 +71,14 @@ pub const BENCHES: &[Case] = &[
         kubernetes: None,
         about: "a single master becomes three under load: gaps, failed requests, and what each stage took",
         run: bench_convert::run,
+    },
+    Case {
+        name: bench_snapshot::NAME,
+        full: true,
+        budget_s: 1800,
+        kubernetes: None,
+        about: "backups, restores, a recovery and defragmentation, beside etcdctl and etcdutl",
+        run: bench_snapshot::run,
     },
 ];
 

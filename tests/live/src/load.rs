@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path, time::Duration};
 use anyhow::{Context, Result};
 use quorate_drill::{
     history::{self, Outcome},
-    probe::{PERIOD, Probe},
+    probe::{PERIOD, Probe, Seen},
     timeline::Summary,
 };
 use quorate_kube::Kubeconfig;
@@ -15,7 +15,7 @@ use tokio::runtime::{self, Runtime};
 use crate::stage::Stage;
 
 /// The default namespace for the writes.
-const NAMESPACE: &str = "quorate-live-load";
+pub const NAMESPACE: &str = "quorate-live-load";
 
 /// With fewer acknowledged writes the result is not meaningful.
 const WRITES_MIN: usize = 50;
@@ -109,8 +109,13 @@ impl Load {
 
     /// Like [`Load::finish`], but returns the results of each of [`STREAMS`]. There is only one part.
     pub fn finish_measured(self, stage: &mut Stage, part: (&str, Moment)) -> Result<[Summary; 3]> {
-        let mut parts = self.end(stage, &[part], Harm::Failures)?;
+        let (mut parts, _) = self.end(stage, &[part], Harm::Failures)?;
         parts.pop().context("there is one part")
+    }
+
+    /// Like [`Load::finish`], but returns all writes and events. There is only one part.
+    pub fn finish_recorded(self, stage: &mut Stage, part: (&str, Moment)) -> Result<Seen> {
+        Ok(self.end(stage, &[part], Harm::Failures)?.1)
     }
 
     /// Like [`Load::finish`]. Also checks that no request failed twice and that the watch was never interrupted.
@@ -128,7 +133,7 @@ impl Load {
         stage: &mut Stage,
         parts: &[(&str, Moment)],
         may: Harm,
-    ) -> Result<Vec<[Summary; 3]>> {
+    ) -> Result<(Vec<[Summary; 3]>, Seen)> {
         let end = self.probe.now();
         let (seen, found) = self
             .runtime
@@ -199,6 +204,6 @@ impl Load {
         if may != Harm::Failures {
             stage.check_eq("the watch was never cut", &seen.watch_cuts, &Vec::new());
         }
-        Ok(summaries)
+        Ok((summaries, seen))
     }
 }

@@ -84,8 +84,29 @@ pub fn programs(stage: &Stage) -> Result<PathBuf> {
 
 /// Runs every block that names this case, in the order of the pages. Stops at the first command that fails, because later ones depend on it.
 pub fn run(stage: &mut Stage, case: &str, reading: &Reading<'_>) -> Result<()> {
+    run_blocks(stage, of(case)?, reading)
+}
+
+/// Like [`run`], for the one block whose first command begins with these words.
+pub fn run_block(stage: &mut Stage, case: &str, words: &str, reading: &Reading<'_>) -> Result<()> {
+    let mut blocks = of(case)?;
+    blocks.retain(|(_, block)| {
+        block
+            .commands
+            .first()
+            .is_some_and(|first| first.command.starts_with(words))
+    });
+    anyhow::ensure!(blocks.len() == 1, "expected one block with `{words}`");
+    run_blocks(stage, blocks, reading)
+}
+
+fn run_blocks(
+    stage: &mut Stage,
+    blocks: Vec<(PathBuf, Block)>,
+    reading: &Reading<'_>,
+) -> Result<()> {
     let programs = programs(stage)?;
-    for (page, block) in of(case)? {
+    for (page, block) in blocks {
         stage.say(&format!("{}, line {}", page.display(), block.line));
         for shown in &block.commands {
             let shown = replaced(shown, reading.words);

@@ -14,6 +14,8 @@ use nix::{
     unistd::Pid,
 };
 
+use crate::stage::{Stage, said};
+
 /// SIGTERM or SIGINT was received: no new program starts, except for the cleanup.
 static ENDING: AtomicBool = AtomicBool::new(false);
 
@@ -74,6 +76,20 @@ pub fn finish_with(command: &mut Command, input: Stdio) -> Result<Output> {
     WAITED_FOR.store(0, Ordering::SeqCst);
     let name = command.get_program().to_string_lossy();
     output.with_context(|| format!("failed to wait for {name}"))
+}
+
+/// Runs a shell script in the directory of a case, and returns its standard output.
+///
+/// # Errors
+/// If one of its commands fails.
+pub fn shell(stage: &Stage, script: &str) -> Result<String> {
+    let mut sh = Command::new("sh");
+    stage.surroundings(sh.args(["-ec", script]));
+    let output = finish(&mut sh)?;
+    if !output.status.success() {
+        bail!("`{script}` failed ({}): {}", output.status, said(&output));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Runs a long program. Its output goes to a file, and `progress` is called every 30 seconds.

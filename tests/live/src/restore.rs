@@ -1,50 +1,55 @@
-//! Backups under load, a restore, and the loss of two and of all three control-plane nodes. kubectl and etcdctl check the results.
+//! A backup under load, a restore, and the loss of two and of all three control-plane nodes. kubectl and etcdctl check the results.
 
-use std::{fs, process::Command, time::Duration};
+use std::{fs, time::Duration};
 
 use anyhow::{Context, Result};
 use quorate_testkit::conform::Happened;
 use serde_json::json;
 
 use crate::{
+    backups,
     bring_up::nothing_to_do,
+    continuity::{self, Continuity, History, TOO_OLD},
+    judge::ETCDCTL,
     killed::{Ended, Place, run_until},
-    load::Load,
+    load::{self, Load},
     masters::Masters,
     pages::{self, Reading},
-    stage::{Stage, finish, said},
+    stage::{Stage, said},
 };
 
 pub const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 const CANARY: &str = "canary-5f1d0c";
 const WITHIN: Duration = Duration::from_secs(120);
 
-/// The commands of the guide, then the loss of the quorum.
+/// A backup under load, its restore, and the loss of the quorum. The restore and the recovery are the commands of the guide.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let cluster = Masters::begin(stage, "live-restore", "172.31.76.0/24")?;
-    let file = cluster.file();
+    let (file, hosts) = (cluster.file(), cluster.hosts());
     let token = populate(stage)?;
-    let load = Load::start(&stage.directory.join("kubeconfig"))?;
-    let parts = [("backups", load.now())];
-    let backup = create(stage, file)?;
-    let directory = stage.directory.clone();
-    let words = [("cluster.yaml", file), ("FILE", &backup)];
-    pages::run(
-        stage,
-        "restore",
-        &Reading {
-            words: &words,
-            directory: &directory,
-            after: &|_, _| Ok(()),
-        },
-    )?;
-    load.finish(stage, &parts)?;
-    monitored(stage, file)?;
+    let (backup, history) = under_load(stage, file)?;
+    let (directory, confirmed) = (stage.directory.clone(), format!("{file} --yes"));
+    let reading = Reading {
+        words: &[("cluster.yaml", &confirmed), ("FILE", &backup)],
+        directory: &directory,
+        after: &|_, _| Ok(()),
+    };
+    let rebuild = |stage: &mut Stage, command: &str, seen: u64, replicas: u8| -> Result<()> {
+        continuity::watched(stage, &directory.join("kubeconfig"), seen, |stage| {
+            pages::run_block(stage, "restore", command, &reading)
+        })?;
+        let etcdctl = |words: &str| hosts.run("cp-2", &format!("{ETCDCTL} {words}"));
+        Continuity::of_etcd(seen, etcdctl)?.check(stage, "etcd");
+        let list = format!("get configmaps -n {} -o json", load::NAMESPACE);
+        let list = serde_json::from_str(&kubectl(stage, &list)?)?;
+        history.check(stage, &list);
+        restored(stage, &token, seen, replicas)
+    };
 
     kubectl(stage, "delete secret saved")?;
     let newer = write(stage, "newer")?;
-    stage.succeed(&["restore", &backup, "--yes", "-f", file])?;
-    restored(stage, &token, newer, 2)?;
+    continuity::detects_a_missing_bump(stage, &backup, newer)?;
+    rebuild(stage, "quorate restore", newer, 2)?;
     stage.check(
         "an object from after the backup is gone",
         !exists(stage, "newer")?,
@@ -54,14 +59,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         let kept = "ls /var/lib/etcd/member.before-restore-*/snap/db";
         stage.check(
             &format!("{node} keeps its previous data"),
-            cluster.hosts().holds(node, kept),
-        );
-        let leaks = format!(
-            "! grep -rqs --exclude-dir=bundles --exclude-dir=bin {CANARY} /var/lib/quorate /run/quorate /tmp"
-        );
-        stage.check(
-            &format!("no Secret is in Quorate's files on {node}"),
-            cluster.hosts().holds(node, &leaks),
+            hosts.holds(node, kept),
         );
     }
 
@@ -70,22 +68,35 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     destroy(stage, file, &["cp-1", "cp-3"])?;
     let nodes = ["cp-1", "cp-2", "cp-4"];
     cluster.want(stage, &nodes)?;
-    stage.succeed(&["recover", "--yes", "-f", file])?;
-    restored(stage, &token, last, 3)?;
+    rebuild(stage, "quorate recover", last, 3)?;
     stage.check(
         "the last write before the loss is there",
         exists(stage, "before-the-loss")?,
     );
     cluster.judge(stage, &nodes)?;
-    let timer = "systemctl is-active quorate-backup.timer";
-    stage.check(
-        "the new node has the backup schedule",
-        cluster.hosts().holds("cp-4", timer),
-    );
-    Ok(())
+    backups::no_secret_outside(stage, hosts, &nodes, CANARY)
 }
 
-/// A restore is killed in each phase, and a node loses power meanwhile. Then all control-plane nodes are lost.
+/// Takes a backup while clients write. Returns its path, and the writes that it has to contain.
+fn under_load(stage: &mut Stage, file: &str) -> Result<(String, History)> {
+    let load = Load::start(&stage.directory.join("kubeconfig"))?;
+    let part = ("a backup", load.now());
+    let written = format!("get configmap write-000050 -n {}", load::NAMESPACE);
+    stage.wait("clients have written", WITHIN, |stage| {
+        kubectl(stage, &written).is_ok()
+    });
+    let output = stage.succeed(&["backup", "create", "-o", "json", "-f", file])?;
+    let seen = load.finish_recorded(stage, part)?;
+    let saved: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let (path, revision) = saved["file"]
+        .as_str()
+        .zip(saved["backup"]["revision"].as_u64())
+        .context("the backup has no file or no revision")?;
+    Ok((path.to_owned(), History::until(revision, seen)))
+}
+
+/// The commands of the guide to backups, and full disks. Then a restore is killed in each phase, and a node loses power meanwhile. At last all
+/// control-plane nodes are lost.
 pub fn disaster(stage: &mut Stage) -> Result<()> {
     const PLACES: [Place; 6] = [
         Place::standing(&["stepStarted", "restoreStaged"], 3),
@@ -98,6 +109,18 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     let cluster = Masters::begin(stage, "live-disaster", "172.31.77.0/24")?;
     let (file, hosts) = (cluster.file(), cluster.hosts());
     let token = populate(stage)?;
+    let (first, directory) = (create(stage, file)?, stage.directory.clone());
+    let reading = Reading {
+        words: &[("cluster.yaml", file), ("FILE", &first)],
+        directory: &directory,
+        after: &|_, _| Ok(()),
+    };
+    pages::run(stage, "disaster", &reading)?;
+    backups::open_with_stock_tools(stage, &first)?;
+    backups::monitored(stage, file)?;
+    backups::full_disks(stage, hosts, file)?;
+
+    // This one contains the schedule.
     let backup = create(stage, file)?;
     let restore = ["restore", &backup, "--yes", "-f", file];
     let newer = write(stage, "newer")?;
@@ -136,6 +159,12 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     stage.succeed(&restore)?;
     restored(stage, &token, newer, 3)?;
     cluster.judge(stage, &NODES)?;
+    let timer = "systemctl is-active quorate-backup.timer";
+    stage.check(
+        "the new nodes have the schedule of the backup",
+        NODES.iter().all(|node| hosts.holds(node, timer)),
+    );
+    backups::no_secret_outside(stage, hosts, &NODES, CANARY)?;
 
     // The restored cluster is an ordinary one.
     nothing_to_do(stage, file)?;
@@ -144,42 +173,14 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     cluster.judge(stage, &NODES)
 }
 
-/// The timer starts a backup by itself, and promtool accepts its metrics and the alert rules.
-fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
-    const FOLDER: &str = "/var/lib/prometheus/node-exporter";
-    let soon = format!("set -e; d=/run/systemd/system/quorate-backup.timer.d; mkdir -p {FOLDER} $d
-         printf '[Timer]\\nOnCalendar=%s\\nRandomizedDelaySec=0\\nAccuracySec=1\\n' \"$(date -d +10sec '+%F %T')\" >$d/soon.conf
-         systemctl daemon-reload; systemctl restart quorate-backup.timer
-         timeout 120 sh -c 'until cat {FOLDER}/quorate-backup.prom 2>/dev/null; do sleep 1; done'");
-    let metrics = stage.on_host(file, "cp-2", &soon)?;
-    stage.check(
-        "the timer has taken another backup",
-        metrics.contains("\nquorate_backup_last_failed 0\n")
-            && !metrics.contains("\nquorate_backup_stored 1\n"),
-    );
-    fs::write(stage.directory.join("metrics"), metrics)?;
-    let script = r#"set -e; apt-get update -q; apt-get download prometheus; dpkg-deb -x prometheus_*.deb .
-        usr/bin/promtool check metrics <metrics; usr/bin/promtool test rules "$0""#;
-    let mut promtool = Command::new("sh");
-    promtool
-        .args(["-c", script])
-        .arg(fs::canonicalize("monitoring/alerts.test.yaml")?);
-    let output = finish(promtool.current_dir(&stage.directory))?;
-    stage.check(
-        "promtool accepts the metrics and the alert rules",
-        output.status.success(),
-    );
-    stage.say(&String::from_utf8_lossy(&output.stderr));
-    Ok(())
-}
-
 /// Takes a backup, and returns its path.
 pub fn create(stage: &mut Stage, file: &str) -> Result<String> {
     let output = stage.succeed(&["backup", "create", "-f", file])?;
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-fn destroy(stage: &mut Stage, file: &str, hosts: &[&str]) -> Result<()> {
+/// Deletes these hosts with their disks.
+pub fn destroy(stage: &mut Stage, file: &str, hosts: &[&str]) -> Result<()> {
     for host in hosts {
         stage.succeed(&["local", "destroy", host, "--yes", "-f", file])?;
     }
@@ -220,22 +221,20 @@ fn exists(stage: &Stage, name: &str) -> Result<bool> {
     Ok(!kubectl(stage, &format!("get configmap {name} --ignore-not-found"))?.is_empty())
 }
 
-/// Checks that Kubernetes has survived. `seen` is a revision from before the restore. Without the revision bump, the first two checks fail.
+/// Checks that Kubernetes has survived. `seen` is a revision from before the restore.
 pub fn restored(stage: &mut Stage, token: &str, seen: u64, replicas: u8) -> Result<()> {
-    let revision = write(stage, &format!("after-{seen}"))?;
-    stage.check(
-        &format!("revisions go on: {revision} after {seen}"),
-        revision > seen,
-    );
+    let written = write(stage, &format!("after-{seen}"))?;
     let watch = kubectl(
         stage,
         &format!("get --raw /api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion={seen}"),
     );
     let watch = watch.unwrap_or_else(|error| error.to_string());
-    stage.check(
-        "a watch from before the restore fails visibly",
-        watch.contains("too old resource version"),
-    );
+    let observed = Continuity {
+        seen,
+        written,
+        is_expired: watch.contains(TOO_OLD),
+    };
+    observed.check(stage, "the API");
     let secret = kubectl(
         stage,
         "get secret saved -o go-template={{.data.key|base64decode}}",
