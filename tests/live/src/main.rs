@@ -172,9 +172,9 @@ const CASES: &[Case] = &[
     Case {
         name: "restore",
         full: false,
-        budget_s: 420,
+        budget_s: 270,
         kubernetes: None,
-        about: "backups under load as in the guide, a restore, and a recovery after two of three control-plane nodes are lost",
+        about: "a backup under load, its restore, and a recovery after two of three control-plane nodes are lost",
         run: restore::run,
     },
     Case {
@@ -188,9 +188,9 @@ const CASES: &[Case] = &[
     Case {
         name: "disaster",
         full: true,
-        budget_s: 540,
+        budget_s: 780,
         kubernetes: None,
-        about: "a restore is killed in each phase and continued; then all control-plane nodes are lost and restored",
+        about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all control-plane nodes are lost and restored",
         run: restore::disaster,
     },
     Case {
@@ -292,9 +292,9 @@ const CASES: &[Case] = &[
     Case {
         name: "convert-names",
         full: true,
-        budget_s: 360,
+        budget_s: 480,
         kubernetes: None,
-        about: "nodes with fully qualified names: adopt names the one missing from the file, then one control-plane node becomes three",
+        about: "nodes with fully qualified names: adopt names the one missing from the file, one control-plane node becomes three, and the conversion's backup is restored",
         run: convert_names::run,
     },
     Case {

@@ -95,8 +95,8 @@ fn under_load(stage: &mut Stage, file: &str) -> Result<(String, History)> {
     Ok((path.to_owned(), History::until(revision, seen)))
 }
 
-/// The commands of the guide to backups, and full disks. Then a restore is killed in each phase, and a node loses power meanwhile. At last all
-/// control-plane nodes are lost.
+/// The commands of the guide to backups, and full disks. Then a restore is killed in each phase, and a node loses power meanwhile. So is a
+/// recovery. At last all control-plane nodes are lost.
 pub fn disaster(stage: &mut Stage) -> Result<()> {
     const PLACES: [Place; 6] = [
         Place::standing(&["stepStarted", "restoreStaged"], 3),
@@ -151,6 +151,21 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     stage.check(
         "an object from after the backup is gone",
         !exists(stage, "newer")?,
+    );
+
+    let last = write(stage, "before-the-loss")?;
+    destroy(stage, file, &["cp-1", "cp-3"])?;
+    let recover = ["recover", "--yes", "-f", file];
+    for (number, place) in PLACES.iter().enumerate() {
+        let ended = run_until(stage, &recover, place)?;
+        let what = format!("recovery {number} is killed");
+        stage.check_eq(&what, &ended, &Ended::Killed);
+    }
+    stage.succeed(&recover)?;
+    restored(stage, &token, last, 1)?;
+    stage.check(
+        "the last write before the loss is there",
+        exists(stage, "before-the-loss")?,
     );
 
     // The same backup once more: its revisions must not repeat those of the first restore.
