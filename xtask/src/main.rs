@@ -7,6 +7,7 @@ mod bench;
 mod bench_lb;
 mod build;
 mod fences;
+mod identifiers;
 mod live;
 mod machine;
 mod package;
@@ -35,7 +36,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Bring up a real highly available cluster on this machine, take a master's power away, and print what that cost.
+    /// Bring up a real highly available cluster on this machine, take a control-plane node's power away, and print what that cost.
     Quickstart(quickstart::Options),
     /// Everything that checks the project: format, lints, unit, snapshot, simulation and live tests.
     Test(test::Options),

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{build, fences, promises, wording};
+use crate::{build, fences, identifiers, promises, wording};
 
 /// Every crate may depend on this one.
 const BASE: &str = "quorate-base";
@@ -124,6 +124,7 @@ fn findings() -> Result<Vec<String>> {
     findings.extend(promises::findings()?);
     findings.extend(fences::findings(&files)?);
     findings.extend(wording::findings(&files)?);
+    findings.extend(identifiers::findings(&files)?);
     Ok(findings)
 }
 

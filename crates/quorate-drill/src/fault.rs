@@ -51,7 +51,7 @@ pub trait Faults {
     ///
     /// # Errors
     /// If that is not possible.
-    async fn mend(&self, fault: Fault, node: &NodeName) -> Result<(), FaultError>;
+    async fn heal(&self, fault: Fault, node: &NodeName) -> Result<(), FaultError>;
 }
 
 /// Local hosts: Quorate controls their power and their processes.
@@ -67,7 +67,7 @@ impl Faults for quorate_local::Cluster {
         }
     }
 
-    async fn mend(&self, fault: Fault, node: &NodeName) -> Result<(), FaultError> {
+    async fn heal(&self, fault: Fault, node: &NodeName) -> Result<(), FaultError> {
         let host = host(node)?;
         match fault {
             Fault::PowerLoss => self

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use quorate_exec::{Hosts, Infra, World, observe};
+use quorate_exec::{Environment, Hosts, Infra, observe};
 use quorate_kube::{KubeError, Kubeconfig};
 use quorate_plan::{
     Intent, NodeName, Observation,
@@ -103,7 +103,7 @@ fn problems(assessment: &Assessment) -> String {
         .iter()
         .map(|problem| format!("{}: {}", problem.on, problem.what))
         .collect();
-    texts.extend(assessment.unseen.iter().map(ToString::to_string));
+    texts.extend(assessment.unknown.iter().map(ToString::to_string));
     texts.truncate(4);
     texts.join("; ")
 }
@@ -117,7 +117,7 @@ fn problems(assessment: &Assessment) -> String {
 pub async fn run<H: Hosts, I: Infra>(
     drill: &Drill,
     intent: &Intent,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     faults: &impl Faults,
     kubeconfig: &Kubeconfig,
     address: Option<SocketAddr>,
@@ -146,10 +146,10 @@ pub async fn run<H: Hosts, I: Infra>(
     let struck = probe.now();
     let outcome = away(drill, &probe, faults, &node, struck, tell).await;
     // Restores the host first and reports errors afterwards, so that no broken host is left.
-    let mended = probe.now();
+    let healed = probe.now();
     tell(format!("restoring {node}"));
-    let mending = faults.mend(drill.fault, &node).await;
-    let recovered = match outcome.and_then(|recovered| Ok(mending.map(|()| recovered)?)) {
+    let healing = faults.heal(drill.fault, &node).await;
+    let recovered = match outcome.and_then(|recovered| Ok(healing.map(|()| recovered)?)) {
         Ok(recovered) => recovered,
         Err(error) => {
             drop(probe);
@@ -188,7 +188,7 @@ pub async fn run<H: Hosts, I: Infra>(
         led_etcd,
         &seen,
         violations,
-        [struck, mended, ended],
+        [struck, healed, ended],
         recovered,
         whole_after,
     ))
@@ -212,7 +212,7 @@ fn ready(drill: &Drill, intent: &Intent, seen: &Observation) -> Result<(), Drill
     let assessment = assess(intent, seen);
     match assessment.health {
         Health::Healthy => Ok(()),
-        Health::Degraded | Health::QuorumLost | Health::Absent | Health::Unseen => {
+        Health::Degraded | Health::QuorumLost | Health::Absent | Health::Unknown => {
             Err(DrillError::NotHealthy {
                 assessment: Box::new(assessment),
             })
@@ -293,7 +293,7 @@ async fn away(
 
 async fn whole_again<H: Hosts, I: Infra>(
     intent: &Intent,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     tell: &mut dyn FnMut(String),
 ) -> Result<(), DrillError> {
     let began = Instant::now();
@@ -302,7 +302,7 @@ async fn whole_again<H: Hosts, I: Infra>(
         let assessment = assess(intent, &observe(world, intent).await);
         match assessment.health {
             Health::Healthy => return Ok(()),
-            Health::Degraded | Health::QuorumLost | Health::Absent | Health::Unseen => {}
+            Health::Degraded | Health::QuorumLost | Health::Absent | Health::Unknown => {}
         }
         if began.elapsed() > WHOLE_MAX {
             return Err(DrillError::NotWhole {
@@ -329,12 +329,12 @@ fn report(
     led_etcd: bool,
     seen: &Seen,
     violations: Vec<history::Violation>,
-    [struck, mended, ended]: [Duration; 3],
+    [struck, healed, ended]: [Duration; 3],
     recovered: Duration,
     whole: Duration,
 ) -> Report {
     let returned =
-        [&seen.new, &seen.kept, &seen.write].map(|timeline| timeline.summary(mended, ended));
+        [&seen.new, &seen.kept, &seen.write].map(|timeline| timeline.summary(healed, ended));
     Report {
         api_version: "quorate/v1".into(),
         kind: "DrillReport".into(),
@@ -342,13 +342,13 @@ fn report(
         fault: drill.fault,
         node: node.clone(),
         led_etcd,
-        new_connections: seen.new.summary(struck, mended),
-        kept_connection: seen.kept.summary(struck, mended),
-        writes: seen.write.summary(struck, mended),
+        new_connections: seen.new.summary(struck, healed),
+        kept_connection: seen.kept.summary(struck, healed),
+        writes: seen.write.summary(struck, healed),
         watch_cuts: seen
             .watch_cuts
             .iter()
-            .filter(|cut| **cut > struck && **cut <= mended)
+            .filter(|cut| **cut > struck && **cut <= healed)
             .count(),
         recovered_ms: recovered.as_millis() as u64,
         whole_ms: whole.as_millis() as u64,

@@ -2,7 +2,7 @@
 //! a majority of the old and a majority of the new control-plane nodes. Start at [`take`].
 //!
 //! Only the hosts store the token. A run does not act on a host that has not acknowledged it. A machine that is created during the run acknowledges
-//! it before its first action, see [`Held::on`].
+//! it before its first action, see [`HeldLock::on`].
 
 use std::{
     cell::RefCell,
@@ -17,20 +17,20 @@ use quorate_plan::{
 
 use crate::{
     identity,
-    seam::{HostError, Hosts, World},
+    seam::{Environment, HostError, Hosts},
     side_by_side::side_by_side,
 };
 
 /// The lock, held by this run.
 #[derive(Debug)]
-pub struct Held {
+pub struct HeldLock {
     claim: Claim,
     /// The part of the claim that is sent to hosts.
     told: Claim,
     acknowledged: RefCell<BTreeSet<NodeName>>,
 }
 
-impl Held {
+impl HeldLock {
     /// Creates the lock from an existing claim, without asking hosts: it is held by an ended process of the same run, or is about to be taken. Hosts
     /// acknowledge it before they are acted on.
     pub fn again(claim: Claim) -> Self {
@@ -78,14 +78,18 @@ impl Held {
         Ok(())
     }
 
-    /// Takes the lock on all hosts that [`Held::confirm`] asks. Ignores hosts that do not respond.
+    /// Takes the lock on all hosts that [`HeldLock::confirm`] asks. Ignores hosts that do not respond.
     ///
     /// # Errors
     /// If one of them reports that another operator has taken over.
-    pub async fn on_masters<H: Hosts>(&self, hosts: &H, seen: &Observation) -> Result<(), Refusal> {
+    pub async fn on_control_plane<H: Hosts>(
+        &self,
+        hosts: &H,
+        seen: &Observation,
+    ) -> Result<(), Refusal> {
         let nodes = self.claim.intent.machines().map(|(node, ..)| node);
-        let masters = nodes.filter(|node| self.has_a_say(node, seen));
-        let answers = side_by_side(masters.map(|node| self.on(hosts, node))).await;
+        let control_plane_nodes = nodes.filter(|node| self.has_a_say(node, seen));
+        let answers = side_by_side(control_plane_nodes.map(|node| self.on(hosts, node))).await;
         for error in answers.into_iter().filter_map(Result::err) {
             match error {
                 HostError::Refused { .. } => return Err(refusal(error)),
@@ -105,7 +109,7 @@ impl Held {
     /// [`Refusal::LockLost`] or a similar refusal if another operator has taken over; [`Refusal::Missing`] if too few hosts respond.
     pub async fn confirm<H: Hosts>(&self, hosts: &H, seen: &Observation) -> Result<(), Refusal> {
         let nodes = self.acknowledged();
-        let masters = &self.claim.intent.spec.control_plane;
+        let control_plane_nodes = &self.claim.intent.spec.control_plane;
         let answers = nodes
             .iter()
             .filter(|node| self.has_a_say(node, seen))
@@ -114,7 +118,7 @@ impl Held {
         for (node, answer) in side_by_side(answers).await {
             match answer {
                 Ok(fencing) if fencing.highest == self.claim.fence => {
-                    confirmed += usize::from(masters.contains_key(node));
+                    confirmed += usize::from(control_plane_nodes.contains_key(node));
                 }
                 Ok(_) => {}
                 Err(error @ HostError::Refused { .. }) => return Err(refusal(error)),
@@ -125,13 +129,13 @@ impl Held {
                 ) => {}
             }
         }
-        let needed = quorum::needed(masters.len());
+        let needed = quorum::needed(control_plane_nodes.len());
         if confirmed < needed {
             return Err(Missing::no_answer(
                 "the lock, right before a change at the cloud provider,",
                 format!(
                     "{confirmed} of {} control-plane nodes confirm it, {needed} needed",
-                    masters.len()
+                    control_plane_nodes.len()
                 ),
             )
             .into());
@@ -199,7 +203,7 @@ pub async fn take<H: Hosts>(
     intent: &Intent,
     plan: &Plan,
     operator: &Operator,
-) -> Result<Held, Vec<Refusal>> {
+) -> Result<HeldLock, Vec<Refusal>> {
     let in_force = in_force(seen, intent, operator);
     if !in_force.is_empty() {
         return Err(in_force);
@@ -215,25 +219,25 @@ pub async fn take<H: Hosts>(
         .map(|fencing| fencing.highest)
         .max()
         .unwrap_or_default();
-    let held = Held::again(Claim {
+    let held = HeldLock::again(Claim {
         fence: highest.next(),
         operator: operator.clone(),
         since: utc::now(),
         intent: intent.clone(),
     });
-    let masters = Masters {
+    let control_plane_nodes = ControlPlaneNodes {
         named: intent.spec.control_plane.keys().cloned().collect(),
         leaving: leaving(seen, intent),
     };
     let touched = touched(plan);
-    let there: BTreeSet<&NodeName> = masters
+    let there: BTreeSet<&NodeName> = control_plane_nodes
         .named
         .iter()
-        .chain(&masters.leaving)
+        .chain(&control_plane_nodes.leaving)
         .chain(&touched)
         .filter(|node| exists(seen, node))
         .collect();
-    let refusals = unanswered(seen, &masters, &touched, &there);
+    let refusals = unanswered(seen, &control_plane_nodes, &touched, &there);
     if !refusals.is_empty() {
         return Err(refusals);
     }
@@ -262,7 +266,12 @@ pub async fn take<H: Hosts>(
             errors.insert(node, error);
         }
     }
-    let short = short_of(seen, &masters, &there, &held.acknowledged.borrow());
+    let short = short_of(
+        seen,
+        &control_plane_nodes,
+        &there,
+        &held.acknowledged.borrow(),
+    );
     let refusals: Vec<Refusal> = errors
         .into_iter()
         .filter(|(node, error)| {
@@ -287,7 +296,7 @@ pub async fn take<H: Hosts>(
 /// Releases the lock of a completed operation whose operator is not connected any more, so that it does not block other operators. Returns
 /// whether there was one. A host that does not respond keeps it, and the next command releases it there.
 pub async fn release_left_over<H: Hosts, I>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     seen: &Observation,
     intent: &Intent,
 ) -> bool {
@@ -359,8 +368,8 @@ fn touched(plan: &Plan) -> BTreeSet<NodeName> {
             // The provider needs no token on the host, which may not exist yet.
             (Place::Host(_), Ensure::Infra(_)) | (Place::Operator, _) => {}
         }
-        if let Some(handover) = &step.handover {
-            nodes.insert(handover.from().clone());
+        if let Some(secret_transfer) = &step.secret_transfer {
+            nodes.insert(secret_transfer.from().clone());
         }
     }
     nodes
@@ -378,7 +387,7 @@ fn exists(seen: &Observation, node: &NodeName) -> bool {
 }
 
 /// The control-plane nodes whose majorities are needed.
-struct Masters {
+struct ControlPlaneNodes {
     /// Nodes in the cluster file.
     named: BTreeSet<NodeName>,
     /// Nodes that are not in the cluster file but run etcd. They count as old ones until they have left.
@@ -387,8 +396,8 @@ struct Masters {
 
 fn leaving(seen: &Observation, intent: &Intent) -> BTreeSet<NodeName> {
     let runs_etcd = |node: &&NodeName| matches!(seen.etcd_at(node), Ok(Some(_)));
-    let retired = intent.retired.keys();
-    retired
+    let removed_from_spec = intent.removed_from_spec.keys();
+    removed_from_spec
         .filter(|node| intent.spec.machine(node).is_none())
         .filter(runs_etcd)
         .cloned()
@@ -398,7 +407,7 @@ fn leaving(seen: &Observation, intent: &Intent) -> BTreeSet<NodeName> {
 /// Refusals that are certain if the unresponsive hosts remain so. In that case no host is asked.
 fn unanswered(
     seen: &Observation,
-    masters: &Masters,
+    control_plane_nodes: &ControlPlaneNodes,
     touched: &BTreeSet<NodeName>,
     there: &BTreeSet<&NodeName>,
 ) -> Vec<Refusal> {
@@ -411,7 +420,7 @@ fn unanswered(
         .filter(|node| !silent.contains_key(**node))
         .map(|node| (*node).clone())
         .collect();
-    let short = short_of(seen, masters, there, &answered);
+    let short = short_of(seen, control_plane_nodes, there, &answered);
     silent
         .into_iter()
         .filter(|(node, _)| touched.contains(*node) || short.is_some())
@@ -424,7 +433,7 @@ fn unanswered(
 /// whose machine is off counts as neither: nothing can act on it until it is started, and then the lock is taken there first.
 fn short_of(
     seen: &Observation,
-    masters: &Masters,
+    control_plane_nodes: &ControlPlaneNodes,
     there: &BTreeSet<&NodeName>,
     acknowledged: &BTreeSet<NodeName>,
 ) -> Option<Refusal> {
@@ -434,9 +443,9 @@ fn short_of(
             .cloned()
             .collect()
     };
-    let new = those_there(&masters.named);
+    let new = those_there(&control_plane_nodes.named);
     let old: BTreeSet<NodeName> = new
-        .union(&those_there(&masters.leaving))
+        .union(&those_there(&control_plane_nodes.leaving))
         .filter(|node| match seen.etcd_at(node) {
             Ok(etcd) => etcd.is_some(),
             Err(_) => true,

@@ -438,7 +438,7 @@ fn lasts(event: &Event) -> bool {
         | Event::Fenced { .. }
         | Event::StageStarted { .. }
         | Event::StepStarted { .. }
-        | Event::StepStands { .. }
+        | Event::StepSatisfied { .. }
         | Event::StepFailed { .. }
         | Event::Refused { .. }
         | Event::Ended { .. } => true,

@@ -3,7 +3,6 @@
 //! Start at [`operation`], and at [`run()`] for a single plan. [`Hosts`] and [`Infra`] are the interfaces to the outside. This crate implements
 //! them over SSH, the testkit in memory.
 
-pub mod carried;
 pub mod decisions;
 pub mod fence;
 pub mod identity;
@@ -13,6 +12,7 @@ pub mod nlb;
 pub mod observe;
 pub mod operation;
 mod pace;
+pub mod relayed;
 pub mod run;
 pub mod seam;
 mod settle;
@@ -27,7 +27,7 @@ pub use machines::{LocalMachines, Machines};
 pub use nlb::Nlb;
 pub use observe::{consider, etcd_devices, look_for, observe};
 pub use run::run;
-pub use seam::{HostError, Hosts, Infra, InfraError, Look, Ticket, World};
+pub use seam::{Environment, HostError, Hosts, Infra, InfraError, Look, Ticket};
 pub use settle::settle;
 pub use side_by_side::HOSTS_AT_ONCE;
 pub use ssh::{

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     pace,
-    seam::{Hosts, Infra, World},
+    seam::{Environment, Hosts, Infra},
     side_by_side::side_by_side,
 };
 
@@ -52,8 +52,11 @@ pub fn etcd_devices(intent: &Intent) -> BTreeMap<NodeName, EtcdDevice> {
 ///
 /// A host whose machine does not exist yet is reported as blank, so that a plan can be made before there are machines. A host that is powered off or
 /// frozen is not contacted, and its state says so.
-pub async fn observe<H: Hosts, I: Infra>(world: &World<H, I>, intent: &Intent) -> Observation {
-    Sight::look(world, intent).await.now().clone()
+pub async fn observe<H: Hosts, I: Infra>(
+    world: &Environment<H, I>,
+    intent: &Intent,
+) -> Observation {
+    TimedObservation::look(world, intent).await.now().clone()
 }
 
 /// How long to wait for booting or unresponsive hosts before the first action.
@@ -73,7 +76,7 @@ pub(crate) fn arriving_max(seen: &Observation) -> Duration {
 /// declared dead, for which one failed observation is not enough. After hosts have booted, their components get some time to start. `tell` receives
 /// the conditions that are awaited, and the time limit.
 pub async fn consider<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     intent: &Intent,
     tell: &mut dyn FnMut(&[Waiting], Duration),
 ) -> (Observation, Planning) {
@@ -87,7 +90,7 @@ pub async fn consider<H: Hosts, I: Infra>(
 }
 
 async fn considered<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     intent: &Intent,
     tell: &mut dyn FnMut(&[Waiting], Duration),
 ) -> (Observation, Planning) {
@@ -96,8 +99,8 @@ async fn considered<H: Hosts, I: Infra>(
     let mut arrived: Option<Instant> = None;
     let mut told: Option<(Vec<Waiting>, Instant)> = None;
     loop {
-        let mut sight = Sight::look(world, intent).await;
-        let seen = sight.now();
+        let mut observed = TimedObservation::look(world, intent).await;
+        let seen = observed.now();
         let planning = plan(intent, seen);
         let (for_what, since, at_most) = match (arriving(&planning), arrived) {
             (Some(waiting), _) => {
@@ -181,7 +184,7 @@ impl Looks {
 
 /// An observation with the time of each of its parts, so that its age is correct when it is used later.
 #[derive(Clone, Debug)]
-pub(crate) struct Sight {
+pub(crate) struct TimedObservation {
     /// The observation, with the ages that its parts had at `aged_at`.
     seen: Observation,
     hosts_at: BTreeMap<NodeName, Instant>,
@@ -196,8 +199,11 @@ pub(crate) struct Sight {
     looks: Looks,
 }
 
-impl Sight {
-    pub(crate) async fn look<H: Hosts, I: Infra>(world: &World<H, I>, intent: &Intent) -> Self {
+impl TimedObservation {
+    pub(crate) async fn look<H: Hosts, I: Infra>(
+        world: &Environment<H, I>,
+        intent: &Intent,
+    ) -> Self {
         let infra = world.infra.observe().await;
         let infra_at = Instant::now();
         let nodes: BTreeSet<&NodeName> = intent.machines().map(|(node, ..)| node).collect();
@@ -207,7 +213,7 @@ impl Sight {
         }));
         let targets = async { (world.infra.targets().await, Instant::now()) };
         let (reports, (targets, targets_at)) = join(reports, targets).await;
-        let mut sight = Self {
+        let mut observed = Self {
             seen: Observation {
                 infra,
                 targets,
@@ -223,17 +229,17 @@ impl Sight {
             looks: world.looks.clone(),
         };
         for (node, report, at) in reports {
-            sight.record_at(node, report, at);
+            observed.record_at(node, report, at);
         }
-        sight
+        observed
     }
 
     /// Observes a single host again, and with `with_infra` also the machines.
     pub(crate) async fn look_at<H: Hosts, I: Infra>(
-        world: &World<H, I>,
+        world: &Environment<H, I>,
         node: &NodeName,
         with_infra: bool,
-    ) -> Glance {
+    ) -> HostProbe {
         let infra = if with_infra {
             Some(world.infra.observe().await)
         } else {
@@ -241,7 +247,7 @@ impl Sight {
         };
         let machine = infra.as_ref().and_then(|infra| infra.get(node));
         let report = report(&world.hosts, node, machine).await;
-        Glance {
+        HostProbe {
             node: node.clone(),
             report,
             infra,
@@ -251,7 +257,7 @@ impl Sight {
 
     /// Queries the state of the cloud load balancer's targets again.
     pub(crate) async fn look_at_targets<H: Hosts, I: Infra>(
-        world: &World<H, I>,
+        world: &Environment<H, I>,
     ) -> (BTreeMap<NodeName, Seen<Target>>, Instant) {
         (world.infra.targets().await, Instant::now())
     }
@@ -265,13 +271,13 @@ impl Sight {
         self.targets_aged_at = at;
     }
 
-    pub(crate) fn take_in(&mut self, glance: Glance) {
-        if let Some(infra) = glance.infra {
+    pub(crate) fn take_in(&mut self, probe: HostProbe) {
+        if let Some(infra) = probe.infra {
             self.seen.infra = infra;
-            self.infra_at = glance.at;
-            self.infra_aged_at = glance.at;
+            self.infra_at = probe.at;
+            self.infra_aged_at = probe.at;
         }
-        self.record_at(&glance.node, glance.report, glance.at);
+        self.record_at(&probe.node, probe.report, probe.at);
     }
 
     /// Records a report that a host has just sent.
@@ -348,7 +354,7 @@ impl Sight {
 }
 
 /// An observation of a single host.
-pub(crate) struct Glance {
+pub(crate) struct HostProbe {
     node: NodeName,
     report: Seen<HostReport>,
     infra: Option<BTreeMap<NodeName, Seen<InfraView>>>,
@@ -384,7 +390,7 @@ async fn report<H: Hosts>(
     };
     match power {
         Some(Power::Absent) => Seen::now(HostReport {
-            facts: HostFacts::blank(node),
+            facts: HostFacts::empty(node),
             etcd: Seen::now(None),
             api: Seen::now(None),
         }),

@@ -14,7 +14,7 @@ use crate::{
     consider, identity,
     journal::{Journal, JournalError, Recorder},
     run,
-    seam::{Hosts, Infra, World},
+    seam::{Environment, Hosts, Infra},
     settle::{only_dns_is_on_one_node, settle},
     stop::StopSignal,
 };
@@ -88,7 +88,7 @@ pub struct Ran {
 impl Planned {
     /// Observes and plans. Waits for hosts that boot or do not respond, for a limited time.
     pub async fn new<H: Hosts, I: Infra>(
-        world: &World<H, I>,
+        world: &Environment<H, I>,
         intent: &Intent,
         report: &mut dyn FnMut(&[Waiting], Duration),
     ) -> Self {
@@ -111,7 +111,7 @@ impl Planned {
 /// # Errors
 /// When the frontend ends the operation, or a journal cannot be created.
 pub async fn operate<H: Hosts, I: Infra, F: Frontend>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     intent: &Intent,
     mut planned: Planned,
     journals: &Path,
@@ -144,7 +144,7 @@ pub async fn operate<H: Hosts, I: Infra, F: Frontend>(
             Verdict::Done
             | Verdict::Refused { .. }
             | Verdict::Failed { .. }
-            | Verdict::Unseen { .. }
+            | Verdict::Unknown { .. }
             | Verdict::Stopped { .. } => return Ok(Ending::Ran(ran)),
         }
         let mut report = |hosts: &[Waiting], at_most| frontend.waits_for_hosts(hosts, at_most);
@@ -155,7 +155,7 @@ pub async fn operate<H: Hosts, I: Infra, F: Frontend>(
 /// The operation that spreads cluster DNS after another one has moved pods, if that is all that the cluster needs. `seen` is the observation after
 /// [`settle`]. The plan has no other step, because the operator has not asked for `apply`.
 pub async fn dns_follow_up<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     intent: &Intent,
     seen: &Observation,
 ) -> Option<(Intent, Planned)> {
@@ -175,7 +175,7 @@ pub async fn dns_follow_up<H: Hosts, I: Infra>(
     }
     let mut intent = intent.clone();
     intent.goal = Goal::Converge;
-    intent.retired.clear();
+    intent.removed_from_spec.clear();
     intent.spec.backups = None;
     let mut silent = |_: &[Waiting], _: Duration| {};
     let planned = Planned::new(world, &intent, &mut silent).await;
@@ -189,7 +189,7 @@ pub async fn dns_follow_up<H: Hosts, I: Infra>(
 }
 
 async fn run_plan<H: Hosts, I: Infra, F: Frontend>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     intent: &Intent,
     plan: &Plan,
     journals: &Path,

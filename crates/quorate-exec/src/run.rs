@@ -24,10 +24,10 @@ use quorate_plan::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    fence::{self, Held},
-    observe::{Sight, arriving_max},
+    fence::{self, HeldLock},
+    observe::{TimedObservation, arriving_max},
     pace,
-    seam::{Hosts, Infra, World},
+    seam::{Environment, Hosts, Infra},
     stage::act,
     stop::{Stop, StopSignal},
 };
@@ -44,7 +44,7 @@ use crate::{
 pub async fn run<H: Hosts, I: Infra>(
     approved: &Plan,
     intent: &Intent,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     operator: &Operator,
     stop: &StopSignal,
     emit: &mut dyn FnMut(Event),
@@ -59,7 +59,7 @@ async fn run_planned<H: Hosts, I: Infra>(
     planner: Planner,
     approved: &Plan,
     intent: &Intent,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     operator: &Operator,
     stop: &StopSignal,
     emit: &mut dyn FnMut(Event),
@@ -91,7 +91,7 @@ async fn run_planned<H: Hosts, I: Infra>(
         Goal::Upgrade { .. } | Goal::Defragment { .. } | Goal::Tune { .. }
     ) && matches!(
         verdict,
-        Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unseen { .. }
+        Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unknown { .. }
     );
     if let Some(held) = held
         && (matches!(verdict, Verdict::Done | Verdict::More) || needs_a_fix || !run.acted.get())
@@ -113,13 +113,13 @@ async fn run_planned<H: Hosts, I: Infra>(
     verdict
 }
 
-/// Executes one stage of an operation that another program continues. See [`crate::carried`].
+/// Executes one stage of an operation that another program continues. See [`crate::relayed`].
 pub(crate) async fn act_on<H: Hosts, I: Infra>(
     stage: &Stage,
-    sight: Sight,
+    observed: TimedObservation,
     intent: &Intent,
-    world: &World<H, I>,
-    held: &Held,
+    world: &Environment<H, I>,
+    held: &HeldLock,
     emit: &mut dyn FnMut(Event),
 ) -> Result<(), Verdict> {
     let approved = Plan {
@@ -140,7 +140,7 @@ pub(crate) async fn act_on<H: Hosts, I: Infra>(
         noted: RefCell::default(),
         decided: RefCell::default(),
     };
-    act(&run, held, stage, &RefCell::new(sight)).await
+    act(&run, held, stage, &RefCell::new(observed)).await
 }
 
 /// A run in progress.
@@ -148,7 +148,7 @@ pub(crate) struct Run<'a, H, I> {
     planner: Planner,
     pub(crate) approved: &'a Plan,
     pub(crate) intent: &'a Intent,
-    pub(crate) world: &'a World<H, I>,
+    pub(crate) world: &'a Environment<H, I>,
     pub(crate) stop: &'a StopSignal,
     emit: RefCell<&'a mut dyn FnMut(Event)>,
     /// Whether the run has changed something. Afterwards the cluster may need a moment until planning yields the rest of the plan again.
@@ -170,22 +170,22 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         (self.emit.borrow_mut())(event);
     }
 
-    async fn to_the_end(&self, operator: &Operator, held: &mut Option<Held>) -> Verdict {
+    async fn to_the_end(&self, operator: &Operator, held: &mut Option<HeldLock>) -> Verdict {
         let mut shown = 0;
         let began = Instant::now();
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut told: Option<Instant> = None;
         loop {
-            let (Next { stage, left }, mut sight) = match self.next().await {
+            let (Next { stage, left }, mut observed) = match self.next().await {
                 Ok(Some(next)) => next,
                 Ok(None) => return Verdict::Done,
                 Err(verdict) => return verdict,
             };
-            if self.stops_at(sight.now()) {
+            if self.stops_at(observed.now()) {
                 return Verdict::Stopped { left };
             }
             let Some(held) = held else {
-                let seen = sight.now();
+                let seen = observed.now();
                 match fence::take(
                     &self.world.hosts,
                     seen,
@@ -234,13 +234,13 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                     title: stage.title.clone(),
                     change: stage.change.clone(),
                 });
-                self.note(&stage, sight.now());
+                self.note(&stage, observed.now());
             }
             self.rests.set(false);
-            let sight = RefCell::new(sight);
+            let observed = RefCell::new(observed);
             let end = tokio::select! {
                 biased;
-                end = act(self, held, &stage, &sight) => end,
+                end = act(self, held, &stage, &observed) => end,
                 () = self.stop.reached(Stop::Now) => return Verdict::Stopped { left },
             };
             if let Err(verdict) = end {
@@ -290,19 +290,20 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
     ///
     /// Right after an action, a host may restart the components that report its state. A refusal or a changed plan then gets a limited time to
     /// resolve.
-    async fn next(&self) -> Result<Option<(Next, Sight)>, Verdict> {
+    async fn next(&self) -> Result<Option<(Next, TimedObservation)>, Verdict> {
         let since = Instant::now();
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut told: Option<(String, Instant)> = None;
         loop {
             // An observation may wait for an unresponsive host for longer than an operator waits after Ctrl-C.
-            let mut sight = tokio::select! {
+            let mut observed = tokio::select! {
                 biased;
                 () = self.is_left() => return Err(self.stopped()),
-                sight = Sight::look(self.world, self.intent) => sight,
+                observed = TimedObservation::look(self.world, self.intent) => observed,
             };
-            self.rests.set(!self.acted.get() || may_rest(sight.now()));
-            let seen = sight.now();
+            self.rests
+                .set(!self.acted.get() || may_rest(observed.now()));
+            let seen = observed.now();
             let planning = (self.planner)(self.intent, seen);
             let result = next(&planning, Some(self.approved), self.intent, seen);
             self.tell_decision(Decision::of(&result, &planning, self.intent, seen), seen);
@@ -310,7 +311,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                 Ok(None) => return Ok(None),
                 Ok(Some(next)) => {
                     self.left.set(next.left);
-                    return Ok(Some((next, sight)));
+                    return Ok(Some((next, observed)));
                 }
                 Err(hold) => hold,
             };
@@ -387,12 +388,12 @@ fn patience(hold: &Hold, acted: bool, arriving: Duration) -> Duration {
         Hold::More(plan) if plan.begins_with_waiting() => pace::SETTLING_MAX,
         Hold::More(_) => pace::UNITS_MAX,
         Hold::Refused(refusals) if refusals.iter().any(is_final) => Duration::ZERO,
-        Hold::Refused(_) | Hold::Departed(_) if acted => pace::SETTLING_MAX,
+        Hold::Refused(_) | Hold::PlanChanged(_) if acted => pace::SETTLING_MAX,
         // Before the first action, only missing information may still appear. One failed observation is not conclusive.
         Hold::Refused(refusals) if refusals.iter().all(may_pass) => pace::FIRST_LOOK_MAX,
         Hold::Refused(_) => Duration::ZERO,
         // An API server may be unready for a moment between the approval and the first action. That is no reason to ask the operator again.
-        Hold::Departed(_) => pace::UNITS_MAX,
+        Hold::PlanChanged(_) => pace::UNITS_MAX,
     }
 }
 
@@ -400,8 +401,8 @@ fn patience(hold: &Hold, acted: bool, arriving: Duration) -> Duration {
 fn first(hold: &Hold) -> String {
     let first = match hold {
         Hold::Refused(refusals) => refusals.first().map(Refusal::to_string),
-        Hold::Departed(departure) => Some(format!(
-            "checking whether a step outside the approved plan is needed: {departure}"
+        Hold::PlanChanged(plan_change) => Some(format!(
+            "checking whether a step outside the approved plan is needed: {plan_change}"
         )),
         Hold::More(plan) => plan.steps().next().map(|step| {
             let on = match &step.on {
@@ -423,10 +424,10 @@ pub(crate) fn ended(hold: Hold) -> Verdict {
     match hold {
         Hold::More(_) => Verdict::More,
         Hold::Refused(refusals) => refused(refusals),
-        Hold::Departed(departure) => refused(vec![Refusal::PlanChanged {
-            departure: Box::new(departure),
+        Hold::PlanChanged(plan_change) => refused(vec![Refusal::PlanChanged {
+            plan_change: Box::new(plan_change),
         }]),
-        Hold::Waiting(waiting) => Verdict::Unseen {
+        Hold::Waiting(waiting) => Verdict::Unknown {
             missing: waiting.iter().map(Waiting::to_string).collect(),
         },
     }
@@ -435,7 +436,7 @@ pub(crate) fn ended(hold: Hold) -> Verdict {
 /// Converts refusals to a result. If all of them are about missing information, the result is not a refusal.
 pub(crate) fn refused(refusals: Vec<Refusal>) -> Verdict {
     if refusals.iter().all(is_missing) {
-        Verdict::Unseen {
+        Verdict::Unknown {
             missing: refusals.iter().map(Refusal::to_string).collect(),
         }
     } else {

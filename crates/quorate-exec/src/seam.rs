@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_plan::{
-    Claim, Fence, Handover, HostState, InfraState, NodeName, Operator, Refusal, Request, Sealed,
-    Seen,
+    Claim, Fence, HostState, InfraState, NodeName, Operator, Refusal, Request, Sealed,
+    SecretTransfer, Seen,
     admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
     wire::Outcome,
@@ -66,7 +66,7 @@ pub trait Hosts {
     async fn seal(
         &self,
         fence: Fence,
-        what: &Handover,
+        what: &SecretTransfer,
         to: &Recipient,
     ) -> Result<Sealed, HostError>;
 
@@ -108,7 +108,7 @@ pub trait Infra {
 
 /// Everything that a run acts on.
 #[derive(Debug)]
-pub struct World<H, I> {
+pub struct Environment<H, I> {
     /// The hosts.
     pub hosts: H,
     /// The machines of the hosts.
@@ -119,13 +119,13 @@ pub struct World<H, I> {
     pub(crate) looks: Looks,
 }
 
-impl<H, I> World<H, I> {
+impl<H, I> Environment<H, I> {
     /// Starts without observations. The operator is this process.
     pub fn new(hosts: H, infra: I) -> Self {
         Self::of(identity::operator(""), hosts, infra)
     }
 
-    /// Like [`World::new`], for another operator.
+    /// Like [`Environment::new`], for another operator.
     pub fn of(operator: Operator, hosts: H, infra: I) -> Self {
         Self {
             hosts,

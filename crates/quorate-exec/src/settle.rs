@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     observe,
-    seam::{Hosts, Infra, World},
+    seam::{Environment, Hosts, Infra},
 };
 
 /// How long a cluster may take to become healthy.
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Observes the cluster until it is healthy, more time cannot help, or the time is up. Returns the last observation. `report` gets every new
 /// reason to wait, which is not escaped yet.
 pub async fn settle<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     intent: &Intent,
     report: &mut dyn FnMut(&str),
 ) -> Observation {
@@ -33,11 +33,11 @@ pub async fn settle<H: Hosts, I: Infra>(
         let assessment = assess(intent, &seen);
         let skipped = skipped_workers(intent, &seen);
         let only_skipped = assessment.problems.is_empty()
-            && !assessment.unseen.is_empty()
-            && assessment.unseen.iter().all(|one| skipped.contains(one));
+            && !assessment.unknown.is_empty()
+            && assessment.unknown.iter().all(|one| skipped.contains(one));
         // Waiting does not repair a backup.
         let only_backups = assessment.health == Health::Degraded
-            && assessment.unseen.is_empty()
+            && assessment.unknown.is_empty()
             && assessment
                 .problems
                 .iter()
@@ -53,7 +53,7 @@ pub async fn settle<H: Hosts, I: Infra>(
         let problem = assessment.problems.first();
         let reason = problem
             .map(|problem| format!("{}: {}", problem.on, problem.what))
-            .or_else(|| assessment.unseen.first().map(ToString::to_string))
+            .or_else(|| assessment.unknown.first().map(ToString::to_string))
             .unwrap_or_default();
         if reason != reported {
             report(&reason);
@@ -69,7 +69,7 @@ pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bo
     let on_one_node =
         matches!(seen.api(), Ok(Some(api)) if matches!(api.dns_on_one_node(), Ok(Some(_))));
     let problems = assessment.problems.iter().filter(|one| one.on != BACKUPS);
-    on_one_node && problems.count() == 1 && assessment.unseen.is_empty()
+    on_one_node && problems.count() == 1 && assessment.unknown.is_empty()
 }
 
 /// Unreachable workers that the operator told the conversion to skip.

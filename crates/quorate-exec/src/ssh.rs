@@ -27,7 +27,7 @@ use std::{
 
 use quorate_base::escape;
 use quorate_plan::{
-    Claim, Ensure, Fence, Handover, HostState, Missing, NodeName, Request, Sealed, Seen,
+    Claim, Ensure, Fence, HostState, Missing, NodeName, Request, Sealed, SecretTransfer, Seen,
     admit::Recipient,
     observation::{Fencing, HostReport, Look, Receipt},
     spec::EtcdDevice,
@@ -224,13 +224,13 @@ impl SshHosts {
         }
     }
 
-    /// Sends a request. `heard` gets each response and decides which one is the last.
+    /// Sends a request. `on_answer` gets each response and decides which one is the last.
     async fn ask<T>(
         &self,
         node: &NodeName,
         purpose: Purpose,
         call: &Call,
-        heard: &mut dyn FnMut(Answer) -> Heard<T>,
+        on_answer: &mut dyn FnMut(Answer) -> Handled<T>,
     ) -> Result<T, SshFailure> {
         let host = self.host(node)?;
         let mut slot = match purpose {
@@ -240,7 +240,7 @@ impl SshHosts {
         // An idle channel may have died. In that case the request was not sent, so that sending it again does not repeat it.
         if let Some(mut channel) = slot.take() {
             match channel.ask(call).await {
-                Ok(()) => return Self::hear(channel, &mut slot, heard).await,
+                Ok(()) => return Self::hear(channel, &mut slot, on_answer).await,
                 Err(failure) => tracing::debug!(%node, %failure, "an idle channel was gone"),
             }
         }
@@ -251,22 +251,22 @@ impl SshHosts {
         }
         let mut channel = self.open(host).await?;
         channel.ask(call).await?;
-        Self::hear(channel, &mut slot, heard).await
+        Self::hear(channel, &mut slot, on_answer).await
     }
 
     async fn hear<T>(
         mut channel: Channel,
         slot: &mut Option<Channel>,
-        heard: &mut dyn FnMut(Answer) -> Heard<T>,
+        on_answer: &mut dyn FnMut(Answer) -> Handled<T>,
     ) -> Result<T, SshFailure> {
         loop {
-            match heard(channel.answer().await?) {
-                Heard::More => {}
-                Heard::End(end) => {
+            match on_answer(channel.answer().await?) {
+                Handled::More => {}
+                Handled::End(end) => {
                     *slot = Some(channel);
                     return Ok(end);
                 }
-                Heard::Strange(expected) => {
+                Handled::Strange(expected) => {
                     return Err(SshFailure::NotUnderstood {
                         expected,
                         seen: "another answer".into(),
@@ -337,9 +337,9 @@ impl SshHosts {
             call,
             QUESTION_MAX,
             &mut |answer| match answer {
-                Answer::Recipient(recipient) => Heard::End(Ok(recipient)),
-                Answer::Failed { error } => Heard::End(Err(failed(on, &error))),
-                _ => Heard::Strange("a recipient"),
+                Answer::Recipient(recipient) => Handled::End(Ok(recipient)),
+                Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
+                _ => Handled::Strange("a recipient"),
             },
         )
         .await
@@ -352,9 +352,9 @@ impl SshHosts {
         purpose: Purpose,
         call: &Call,
         within: Duration,
-        heard: &mut dyn FnMut(Answer) -> Heard<Result<T, HostError>>,
+        on_answer: &mut dyn FnMut(Answer) -> Handled<Result<T, HostError>>,
     ) -> Result<T, HostError> {
-        let asked = timeout(within, self.ask(node, purpose, call, heard)).await;
+        let asked = timeout(within, self.ask(node, purpose, call, on_answer)).await;
         match asked {
             Ok(Ok(end)) => end,
             Ok(Err(failure)) => Err(host_error(node, &failure)),
@@ -376,7 +376,7 @@ enum Purpose {
 }
 
 /// How the caller interprets a response.
-enum Heard<T> {
+enum Handled<T> {
     More,
     End(T),
     Strange(&'static str),
@@ -451,15 +451,15 @@ impl Hosts for SshHosts {
             etcd_device: self.common.etcd_devices.get(on).cloned(),
             ..self.common.look.clone()
         });
-        let mut heard = |answer| match answer {
-            Answer::Report(report) => Heard::End(Ok(report)),
-            Answer::Failed { error } => Heard::End(Err(escape::line(&error))),
-            _ => Heard::Strange("a report"),
+        let mut on_answer = |answer| match answer {
+            Answer::Report(report) => Handled::End(Ok(report)),
+            Answer::Failed { error } => Handled::End(Err(escape::line(&error))),
+            _ => Handled::Strange("a report"),
         };
         let what = format!("host {on}");
         match timeout_at(
             begun + REPORT_MAX,
-            self.ask(on, Purpose::Look, &call, &mut heard),
+            self.ask(on, Purpose::Look, &call, &mut on_answer),
         )
         .await
         {
@@ -525,7 +525,7 @@ impl Hosts for SshHosts {
     async fn seal(
         &self,
         fence: Fence,
-        what: &Handover,
+        what: &SecretTransfer,
         to: &Recipient,
     ) -> Result<Sealed, HostError> {
         let on = what.from();
@@ -541,15 +541,15 @@ impl Hosts for SshHosts {
             &call,
             SEAL_MAX,
             &mut |answer| match answer {
-                Answer::Sealed(sealed) => Heard::End(Ok(sealed)),
-                Answer::Refused(refusal) => Heard::End(Err(refused(on, refusal))),
-                Answer::Failed { error } => Heard::End(Err(failed(on, &error))),
+                Answer::Sealed(sealed) => Handled::End(Ok(sealed)),
+                Answer::Refused(refusal) => Handled::End(Err(refused(on, refusal))),
+                Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
                 Answer::Busy {
                     action,
                     since_ms,
                     fence,
-                } => Heard::End(Err(busy(on, &action, since_ms, fence))),
-                _ => Heard::Strange("something sealed"),
+                } => Handled::End(Err(busy(on, &action, since_ms, fence))),
+                _ => Handled::Strange("something sealed"),
             },
         )
         .await
@@ -573,33 +573,33 @@ impl Hosts for SshHosts {
         self.request(on, purpose, &call, within, &mut |answer| match answer {
             Answer::Progress(line) => {
                 progress(escape::line(&line));
-                Heard::More
+                Handled::More
             }
-            Answer::Outcome(outcome) => Heard::End(Ok(*outcome)),
-            Answer::Refused(refusal) => Heard::End(Err(refused(on, refusal))),
+            Answer::Outcome(outcome) => Handled::End(Ok(*outcome)),
+            Answer::Refused(refusal) => Handled::End(Err(refused(on, refusal))),
             Answer::Busy {
                 action,
                 since_ms,
                 fence,
-            } => Heard::End(Err(busy(on, &action, since_ms, fence))),
-            Answer::Failed { error } => Heard::End(Err(failed(on, &error))),
-            _ => Heard::Strange("the outcome of an action"),
+            } => Handled::End(Err(busy(on, &action, since_ms, fence))),
+            Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
+            _ => Handled::Strange("the outcome of an action"),
         })
         .await
     }
 }
 
-fn fenced(on: &NodeName, answer: Answer) -> Heard<Result<Fencing, HostError>> {
+fn fenced(on: &NodeName, answer: Answer) -> Handled<Result<Fencing, HostError>> {
     match answer {
-        Answer::Claimed(fencing) => Heard::End(Ok(*fencing)),
-        Answer::Refused(refusal) => Heard::End(Err(refused(on, refusal))),
+        Answer::Claimed(fencing) => Handled::End(Ok(*fencing)),
+        Answer::Refused(refusal) => Handled::End(Err(refused(on, refusal))),
         Answer::Busy {
             action,
             since_ms,
             fence,
-        } => Heard::End(Err(busy(on, &action, since_ms, fence))),
-        Answer::Failed { error } => Heard::End(Err(failed(on, &error))),
-        _ => Heard::Strange("the lock"),
+        } => Handled::End(Err(busy(on, &action, since_ms, fence))),
+        Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
+        _ => Handled::Strange("the lock"),
     }
 }
 

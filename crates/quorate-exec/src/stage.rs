@@ -16,8 +16,8 @@ use tokio::{
 };
 
 use crate::{
-    fence::Held,
-    observe::Sight,
+    fence::HeldLock,
+    observe::TimedObservation,
     pace,
     run::{Run, may_rest, refused},
     seam::{HostError, Hosts, Infra},
@@ -31,15 +31,15 @@ use crate::{
 /// The result of the run: the first failure in the order of the stage.
 pub(crate) async fn act<H: Hosts, I: Infra>(
     run: &Run<'_, H, I>,
-    held: &Held,
+    held: &HeldLock,
     stage: &Stage,
-    sight: &RefCell<Sight>,
+    observed: &RefCell<TimedObservation>,
 ) -> Result<(), Verdict> {
     let stage_in_hand = InHand {
         run,
         held,
         stage,
-        sight,
+        observed,
         failed: Cell::new(false),
         looking: Mutex::default(),
     };
@@ -94,9 +94,9 @@ pub(crate) enum Failure {
 /// A stage that is being executed.
 pub(crate) struct InHand<'a, 'r, H, I> {
     pub(crate) run: &'a Run<'r, H, I>,
-    pub(crate) held: &'a Held,
+    pub(crate) held: &'a HeldLock,
     stage: &'a Stage,
-    pub(crate) sight: &'a RefCell<Sight>,
+    pub(crate) observed: &'a RefCell<TimedObservation>,
     failed: Cell<bool>,
     /// Locked during an observation of all hosts, so that the steps share one.
     looking: Mutex<()>,
@@ -108,7 +108,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             if self.failed.get() || self.stops() {
                 return Ok(());
             }
-            if let Err(verdict) = self.bring_to_stand(step).await {
+            if let Err(verdict) = self.bring_to_end_state(step).await {
                 if !only_checks(step) {
                     self.failed.set(true);
                 }
@@ -123,16 +123,16 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         match self.run.stop.asked() {
             Stop::No => false,
             Stop::AtSafePoint => {
-                self.stage.change.is_none() && self.run.stops_at(self.sight.borrow_mut().now())
+                self.stage.change.is_none() && self.run.stops_at(self.observed.borrow_mut().now())
             }
             Stop::BeforeNextEffect | Stop::Now => true,
         }
     }
 
-    async fn bring_to_stand(&self, step: &Step) -> Result<(), Verdict> {
+    async fn bring_to_end_state(&self, step: &Step) -> Result<(), Verdict> {
         let begun = Instant::now();
         if let Status::Reached(evidence) = self.status(step) {
-            self.stands(step, evidence, begun);
+            self.is_satisfied(step, evidence, begun);
             return Ok(());
         }
         self.run.tell(Event::StepStarted {
@@ -144,9 +144,9 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         }
         self.run.acted.set(true);
         let failure = match self.try_again(step) {
-            Ok(()) => match self.make_stand(step, begun + step.ensure.limit()).await {
+            Ok(()) => match self.satisfy(step, begun + step.ensure.limit()).await {
                 Ok(evidence) => {
-                    self.stands(step, evidence, begun);
+                    self.is_satisfied(step, evidence, begun);
                     return Ok(());
                 }
                 Err(failure) => failure,
@@ -172,8 +172,8 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         Err(verdict)
     }
 
-    fn stands(&self, step: &Step, evidence: Evidence, begun: Instant) {
-        self.run.tell(Event::StepStands {
+    fn is_satisfied(&self, step: &Step, evidence: Evidence, begun: Instant) {
+        self.run.tell(Event::StepSatisfied {
             step: Box::new(step.clone()),
             evidence,
             took_ms: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -181,7 +181,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
     }
 
     pub(crate) fn status(&self, step: &Step) -> Status {
-        step.status(self.sight.borrow_mut().now())
+        step.status(self.observed.borrow_mut().now())
     }
 
     /// Counts how often the run has acted on a step. If an end state is repeatedly lost, the run reports a failure instead of repeating the step
@@ -204,23 +204,27 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
     }
 
     /// Acts once, then observes until the end state is reached.
-    async fn make_stand(&self, step: &Step, deadline: Instant) -> Result<Evidence, Failure> {
+    async fn satisfy(&self, step: &Step, deadline: Instant) -> Result<Evidence, Failure> {
         match (&step.ensure, &step.on) {
             (Ensure::Infra(what), _) if what.is_about_target() => {
                 self.move_target(step, what, deadline).await?;
-                return self.look_until_target_stands(step, what, deadline).await;
+                return self
+                    .observe_until_target_satisfied(step, what, deadline)
+                    .await;
             }
             (Ensure::Infra(what), _) => self.make_machine(step, what, deadline).await?,
             (Ensure::Host(what), Place::Host(node)) => {
                 self.make_on_host(step, what, node, deadline).await?;
                 let shows = Instant::now() + pace::SHOWS_WITHIN;
-                return self.look_until_it_stands(step, deadline.min(shows)).await;
+                return self
+                    .observe_until_satisfied(step, deadline.min(shows))
+                    .await;
             }
             (Ensure::Host(_), Place::Operator) => {
                 unreachable!("a planner that puts a host's action on the operator's machine")
             }
         }
-        self.look_until_it_stands(step, deadline).await
+        self.observe_until_satisfied(step, deadline).await
     }
 
     async fn make_machine(
@@ -277,8 +281,8 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             // The host refused because of missing information, so observe again however recent the last observation is.
             let afresh = unsure.is_some();
             let began = Instant::now();
-            let heard = Cell::new(began);
-            let question = self.ask(step, what, node, afresh, &heard);
+            let last_contact = Cell::new(began);
+            let question = self.ask(step, what, node, afresh, &last_contact);
             // The host itself stops at the deadline, and its response contains the reason.
             let question = timeout_at(deadline + pace::ANSWER_GRACE, question);
             // An unresponsive host may delay the response for long, so a stop request ends the wait. If the host does execute the request, it
@@ -314,7 +318,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 }
                 Ok(Err(HostError::Unreachable { node, detail })) => {
                     // Connecting to an unresponsive host fails much earlier. So this connection was established and then lost.
-                    if heard.get() > began || began.elapsed() >= pace::SILENCE_MAX {
+                    if last_contact.get() > began || began.elapsed() >= pace::SILENCE_MAX {
                         silent = None;
                     }
                     let since = *silent.get_or_insert_with(Instant::now);
@@ -351,25 +355,29 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
     }
 
     /// Sends one request to one host: takes the lock there, lets other hosts encrypt the secrets it needs, and asks for the end state. With `afresh`,
-    /// the request's evidence is observed right now. `heard` is set to the time of the host's last progress message.
+    /// the request's evidence is observed right now. `last_contact` is set to the time of the host's last progress message.
     async fn ask(
         &self,
         step: &Step,
         what: &HostState,
         node: &NodeName,
         afresh: bool,
-        heard: &Cell<Instant>,
+        last_contact: &Cell<Instant>,
     ) -> Result<(), HostError> {
         let hosts = &self.run.world.hosts;
         self.held.on(hosts, node).await?;
         let mut sealed = Vec::new();
-        if let Some(handover) = &step.handover {
-            self.held.on(hosts, handover.from()).await?;
+        if let Some(secret_transfer) = &step.secret_transfer {
+            self.held.on(hosts, secret_transfer.from()).await?;
             let recipient = hosts.recipient(node).await?;
-            sealed.push(hosts.seal(self.held.fence(), handover, &recipient).await?);
+            sealed.push(
+                hosts
+                    .seal(self.held.fence(), secret_transfer, &recipient)
+                    .await?,
+            );
         }
         let age_max = match what {
-            _ if self.stage.change.is_some() => Some(pace::TESTIMONY_AGE_MAX),
+            _ if self.stage.change.is_some() => Some(pace::OBSERVATIONS_AGE_MAX),
             HostState::Backend(_) => Some(pace::READINESS_AGE_MAX),
             _ => None,
         };
@@ -384,22 +392,22 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             sealed,
             receipt: None,
             accepted: self.run.intent.accepted.clone(),
-            testimony: self.sight.borrow_mut().now().testimony(
+            peer_observations: self.observed.borrow_mut().now().peer_observations(
                 &self.run.intent.spec,
                 self.stage.change.as_ref(),
                 [what],
             ),
         };
         let mut progress = |line: String| {
-            heard.set(Instant::now());
+            last_contact.set(Instant::now());
             self.progress(step, &line);
         };
         let outcome = hosts.ensure(node, request, &mut progress).await?;
-        self.sight.borrow_mut().record(node, outcome.report);
+        self.observed.borrow_mut().record(node, outcome.report);
         Ok(())
     }
 
-    async fn look_until_it_stands(
+    async fn observe_until_satisfied(
         &self,
         step: &Step,
         deadline: Instant,
@@ -425,7 +433,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 tells = Instant::now() + pace::EXCUSE_EVERY;
             }
             self.pause(&mut pause, deadline).await?;
-            let due = self.sight.borrow().whole_at.elapsed() >= pace::WHOLE_LOOK_EVERY;
+            let due = self.observed.borrow().whole_at.elapsed() >= pace::WHOLE_LOOK_EVERY;
             let look = async {
                 if due && self.looking.try_lock().is_ok() {
                     self.look_at_everything(pace::WHOLE_LOOK_EVERY).await;
@@ -469,7 +477,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
 
     /// Waits until a stop is requested and the stage can be left. A change of etcd's membership is always completed once it has started.
     async fn is_left(&self) {
-        if self.stage.change.is_some() || !may_rest(self.sight.borrow_mut().now()) {
+        if self.stage.change.is_some() || !may_rest(self.observed.borrow_mut().now()) {
             std::future::pending::<()>().await;
         }
         self.run.stop.reached(Stop::AtSafePoint).await;
@@ -480,8 +488,8 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         if let Ensure::Infra(infra) = &step.ensure
             && infra.is_about_target()
         {
-            let targets = Sight::look_at_targets(self.run.world).await;
-            self.sight.borrow_mut().take_in_targets(targets);
+            let targets = TimedObservation::look_at_targets(self.run.world).await;
+            self.observed.borrow_mut().take_in_targets(targets);
             return;
         }
         let (node, with_infra) = match (&step.ensure, &step.on) {
@@ -489,18 +497,18 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             (Ensure::Host(_), Place::Host(node)) => (node, false),
             (Ensure::Host(_), Place::Operator) => return,
         };
-        let glance = Sight::look_at(self.run.world, node, with_infra).await;
-        self.sight.borrow_mut().take_in(glance);
+        let probe = TimedObservation::look_at(self.run.world, node, with_infra).await;
+        self.observed.borrow_mut().take_in(probe);
     }
 
     /// Observes all hosts, unless any step has done so within `age_max`.
     pub(crate) async fn look_at_everything(&self, age_max: Duration) {
         let _alone = self.looking.lock().await;
-        if self.sight.borrow().whole_at.elapsed() <= age_max {
+        if self.observed.borrow().whole_at.elapsed() <= age_max {
             return;
         }
-        let sight = Sight::look(self.run.world, self.run.intent).await;
-        self.sight.borrow_mut().merge(sight);
+        let observed = TimedObservation::look(self.run.world, self.run.intent).await;
+        self.observed.borrow_mut().merge(observed);
     }
 
     pub(crate) fn progress(&self, step: &Step, line: &str) {

@@ -11,7 +11,7 @@ use quorate_plan::{
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    observe::Sight,
+    observe::TimedObservation,
     pace,
     seam::{Hosts, Infra},
     stage::{Failure, InHand},
@@ -62,17 +62,17 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
     /// afterwards, which takes one request.
     async fn permitted(&self, what: &InfraState) -> Result<(), Refusal> {
         self.look_at_everything(Duration::ZERO).await;
-        let seen = self.sight.borrow_mut().now().clone();
+        let seen = self.observed.borrow_mut().now().clone();
         permit_infra(&seen, what)?;
         self.held.confirm(&self.run.world.hosts, &seen).await?;
-        let targets = Sight::look_at_targets(self.run.world).await;
-        let mut sight = self.sight.borrow_mut();
-        sight.take_in_targets(targets);
-        permit_infra(sight.now(), what)
+        let targets = TimedObservation::look_at_targets(self.run.world).await;
+        let mut observed = self.observed.borrow_mut();
+        observed.take_in_targets(targets);
+        permit_infra(observed.now(), what)
     }
 
     /// Queries the target until it has reached its end state, and reports its state meanwhile. This takes minutes.
-    pub(crate) async fn look_until_target_stands(
+    pub(crate) async fn observe_until_target_satisfied(
         &self,
         step: &Step,
         what: &InfraState,
@@ -113,7 +113,12 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
 
     /// The error for a target that has not reached its end state in time. If its state is known, the load balancer refuses it.
     fn overdue(&self, step: &Step, what: &InfraState, began: Instant) -> Failure {
-        let seen = self.sight.borrow_mut().now().target(what.node()).cloned();
+        let seen = self
+            .observed
+            .borrow_mut()
+            .now()
+            .target(what.node())
+            .cloned();
         match (what, seen) {
             (InfraState::Target { node, instance }, Ok(target)) => {
                 Failure::Refused(Refusal::TargetUnhealthy {

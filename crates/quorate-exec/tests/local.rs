@@ -4,7 +4,9 @@ use std::{net::IpAddr, panic::AssertUnwindSafe, path::Path};
 
 use futures_util::FutureExt as _;
 
-use quorate_exec::{Control, Infra as _, LocalMachines, Machines, SshHosts, SshSettings, World};
+use quorate_exec::{
+    Control, Environment, Infra as _, LocalMachines, Machines, SshHosts, SshSettings,
+};
 use quorate_local::Local;
 use quorate_plan::{InfraState, Intent, NodeName, Seen, observation::Power};
 
@@ -108,9 +110,9 @@ async fn whole_life(local: &Local, intent: &Intent, dir: &Path) {
     };
     let (first, second) = (ensure(&cp, 11), ensure(&lb, 5));
     let mut ignored = |_| {};
-    let mut heard = |line| lines.push(line);
+    let mut on_progress = |line| lines.push(line);
     let (a, b) = futures_util::future::join(
-        made.ensure(&first, &mut heard),
+        made.ensure(&first, &mut on_progress),
         made.ensure(&second, &mut ignored),
     )
     .await;
@@ -160,7 +162,7 @@ async fn whole_life(local: &Local, intent: &Intent, dir: &Path) {
     cluster.power_off(&host).await.expect("off");
     let off = found.observe().await;
     assert_eq!(power(&off[&cp]), Power::Off);
-    let world = World::new(
+    let world = Environment::new(
         SshHosts::new(
             SshSettings {
                 control: control.clone(),

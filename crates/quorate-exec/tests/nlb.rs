@@ -36,7 +36,7 @@ fn cluster() -> Spec {
 }
 
 fn with_targets(group: &str, instances: [&str; 3]) -> Spec {
-    let masters = [
+    let control_plane_nodes = [
         ("cp-1", "10.0.0.11"),
         ("cp-2", "10.0.0.12"),
         ("cp-3", "10.0.0.13"),
@@ -45,7 +45,7 @@ fn with_targets(group: &str, instances: [&str; 3]) -> Spec {
         name: "demo".into(),
         host: "api.demo.internal".into(),
         port: 6443,
-        masters: masters
+        control_plane_nodes: control_plane_nodes
             .iter()
             .zip(["a", "b", "c"])
             .map(|((name, address), zone)| Listed {
@@ -58,7 +58,7 @@ fn with_targets(group: &str, instances: [&str; 3]) -> Spec {
         workers: Vec::new(),
         target_group: TargetGroup {
             arn: group.into(),
-            instances: masters
+            instances: control_plane_nodes
                 .iter()
                 .zip(instances)
                 .map(|((name, _), instance)| ((*name).to_owned(), instance.to_owned()))
@@ -91,7 +91,7 @@ async fn ask(machines: &Machines, what: InfraState) -> Result<(), String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_comes_and_goes_in_minutes() {
+async fn a_control_plane_node_comes_and_goes_in_minutes() {
     let services = Services::new();
     let machines = machines(&services).await;
     let (name, instance) = (node("cp-1"), "i-01".to_owned());
@@ -171,7 +171,7 @@ async fn what_aws_refuses_is_told_with_its_words() {
 
 /// moto reports a target as healthy as soon as it is registered, and removes it without draining.
 #[tokio::test]
-async fn masters_are_registered_at_moto_and_taken_out() {
+async fn control_plane_nodes_are_registered_at_moto_and_taken_out() {
     let Some(moto) = Moto::start() else {
         return;
     };

@@ -86,24 +86,24 @@ impl Serialize for Code {
 }
 
 codes! {
-    MasterDestroyed = "master-destroyed" as "control-plane-node-destroyed", "a control-plane node is destroyed",
+    ControlPlaneNodeDestroyed = "master-destroyed" as "control-plane-node-destroyed", "a control-plane node is destroyed",
     "The machine runs an etcd voter that is still a member: after its loss it still counts for the majority.",
     "remove it from the cluster first (`quorate remove NODE`, or `quorate replace NODE`), then plan again",
     "With `-f` the lint checks the cluster: Terraform may destroy a machine whose etcd member is removed.";
 
-    MasterReplaced = "master-replaced" as "control-plane-node-replaced", "a control-plane node is re-created",
+    ControlPlaneNodeReplaced = "master-replaced" as "control-plane-node-replaced", "a control-plane node is re-created",
     "The new machine has an empty disk and the old one's name. The old etcd member still exists and never responds again.",
     "keep the attribute that forces it (image, subnet, user data) unchanged, for example with `ignore_changes`, or create a machine with another name and `quorate replace NODE --with OTHER`; a cluster that kubeadm made with one control-plane node needs `quorate convert` first",
     "Terraform's plan shows which attribute forces the replacement. Quorate's modules ignore changes of image, user data, subnet and key pair of \
 existing machines, so this affects only your own machines and tainted ones.";
 
-    MasterStopped = "master-stopped" as "control-plane-node-stopped", "a control-plane node is stopped",
+    ControlPlaneNodeStopped = "master-stopped" as "control-plane-node-stopped", "a control-plane node is stopped",
     "Terraform calls it an in-place update, but stops the machine for it: an etcd voter and an API server are down for minutes.",
     "one control-plane node at a time: apply, wait until `quorate status` shows healthy, then the next; for the first control-plane node of an adopted cluster, use its current values",
     "What stops a machine: another `instance_type`, `user_data` or `ebs_optimized`, and an `aws_ec2_instance_state` with that state. With `-f` the \
 lint checks the quorum, and reports a warning if the other control-plane nodes keep the majority.";
 
-    MastersTogether = "masters-together" as "several-control-plane-nodes", "several control-plane nodes in one plan",
+    ControlPlaneNodesTogether = "masters-together" as "several-control-plane-nodes", "several control-plane nodes in one plan",
     "Terraform changes resources in parallel. If two of three control-plane nodes are down at the same time, etcd loses its quorum and accepts no writes.",
     "split it: apply for one control-plane node (`terraform apply -target=ADDRESS`, or change one name alone), wait until `quorate status` shows healthy, then the next",
     "To destroy a cluster on purpose, use `terraform destroy`, which asks for confirmation.";

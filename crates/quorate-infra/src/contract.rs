@@ -28,7 +28,8 @@ pub struct Contract {
     /// The address of its API.
     pub endpoint: Endpoint,
     /// Its control-plane nodes.
-    pub masters: Vec<ControlPlaneNode>,
+    #[serde(rename = "masters")]
+    pub control_plane_nodes: Vec<ControlPlaneNode>,
     /// Its workers.
     pub workers: Vec<Worker>,
 }
@@ -196,10 +197,10 @@ impl Contract {
                 target_group_arn.region()
             ));
         }
-        if self.masters.is_empty() {
+        if self.control_plane_nodes.is_empty() {
             return fault("it has no control-plane nodes".to_owned());
         }
-        for node in &self.masters {
+        for node in &self.control_plane_nodes {
             if let Some(volume) = &node.etcd_volume_id
                 && !volume.strip_prefix("vol-").is_some_and(is_hexadecimal)
             {
@@ -211,7 +212,7 @@ impl Contract {
             }
         }
         let machines = self
-            .masters
+            .control_plane_nodes
             .iter()
             .map(|each| (&each.name, &each.instance_id, each.address))
             .chain(
@@ -260,7 +261,7 @@ impl From<Contract> for Inventory {
             target_group_arn, ..
         } = contract.endpoint.balancer;
         let instances = contract
-            .masters
+            .control_plane_nodes
             .iter()
             .map(|node| (node.name.clone(), node.instance_id.clone()))
             .collect();
@@ -272,8 +273,8 @@ impl From<Contract> for Inventory {
             },
             host: contract.endpoint.host,
             port: contract.endpoint.port,
-            masters: contract
-                .masters
+            control_plane_nodes: contract
+                .control_plane_nodes
                 .into_iter()
                 .filter(|node| !node.leaving)
                 .map(|node| Listed {

@@ -40,7 +40,7 @@ const OTHER_PROGRAMS: [&str; 20] = [
 
 /// The role of a machine.
 pub(crate) enum Kind {
-    Master(Option<NodeName>),
+    ControlPlane(Option<NodeName>),
     Other,
     Unknown,
 }
@@ -112,9 +112,9 @@ impl<'a> Machines<'a> {
     }
 
     /// Whether a resource that is not a single machine, such as a scaling group, may contain a control-plane node.
-    pub(crate) fn may_hold_a_master(&self, resource: &Resource) -> bool {
+    pub(crate) fn may_hold_a_control_plane_node(&self, resource: &Resource) -> bool {
         match called(resource) {
-            Kind::Master(_) => true,
+            Kind::ControlPlane(_) => true,
             Kind::Other => false,
             Kind::Unknown => !self.complete,
         }
@@ -131,7 +131,7 @@ impl<'a> Machines<'a> {
         for (name, machine, role) in cluster.spec.machines() {
             if addresses.contains(&machine.address) {
                 match role {
-                    Role::ControlPlane => return Kind::Master(Some(name.clone())),
+                    Role::ControlPlane => return Kind::ControlPlane(Some(name.clone())),
                     Role::Worker | Role::Balancer => found = Some(Kind::Other),
                 }
             }
@@ -140,13 +140,13 @@ impl<'a> Machines<'a> {
             return found;
         }
         // The cluster file does not contain this machine: it was removed from the file, or never was in it.
-        if matches!(role(resource), Kind::Master(_)) {
-            return Kind::Master(node(resource));
+        if matches!(role(resource), Kind::ControlPlane(_)) {
+            return Kind::ControlPlane(node(resource));
         }
         for address in addresses {
             match member(cluster.seen, address) {
                 Ok(None) => {}
-                Ok(Some(_)) => return Kind::Master(node(resource)),
+                Ok(Some(_)) => return Kind::ControlPlane(node(resource)),
                 // It is unknown whether this machine runs a voter, so its name decides.
                 Err(_) => return called(resource),
             }
@@ -320,7 +320,7 @@ fn own_tag<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
 fn role(resource: &Resource) -> Kind {
     let value = own_tag(resource, "role").unwrap_or_default();
     match value.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
-        "master" | "controlplane" => Kind::Master(node(resource)),
+        "master" | "controlplane" => Kind::ControlPlane(node(resource)),
         "worker" | "balancer" | "loadbalancer" | "bastion" => Kind::Other,
         _ => Kind::Unknown,
     }
@@ -336,7 +336,7 @@ pub(crate) fn node(resource: &Resource) -> Option<NodeName> {
 pub(crate) fn called(resource: &Resource) -> Kind {
     match role(resource) {
         Kind::Unknown => {}
-        known @ (Kind::Master(_) | Kind::Other) => return known,
+        known @ (Kind::ControlPlane(_) | Kind::Other) => return known,
     }
     let names = [
         Some(resource.name.as_str()),
@@ -352,7 +352,7 @@ pub(crate) fn called(resource: &Resource) -> Kind {
         if of_other_program(&name) && !kubernetes {
             return Kind::Other;
         } else if has(&["master", "control"]) {
-            return Kind::Master(node(resource));
+            return Kind::ControlPlane(node(resource));
         } else if has(&["worker", "bastion"]) {
             return Kind::Other;
         }

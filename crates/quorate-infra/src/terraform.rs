@@ -75,7 +75,7 @@ pub fn lint(plan: &TerraformPlan, cluster: Option<Cluster<'_>>) -> Vec<Finding> 
     touched.dedup();
     if touched.len() > 1 {
         findings.push(Finding::error(
-            Code::MastersTogether,
+            Code::ControlPlaneNodesTogether,
             touched.join(", "),
             format!(
                 "{} control-plane nodes are destroyed, replaced or stopped",
@@ -131,7 +131,7 @@ fn machine(
         _ => "may stop",
     };
     let node = match machines.kind(resource) {
-        Kind::Master(node) => node,
+        Kind::ControlPlane(node) => node,
         Kind::Other => return,
         Kind::Unknown => {
             if resource.goes() || !stops.is_empty() {
@@ -146,9 +146,9 @@ fn machine(
     };
     if resource.goes() {
         let code = match resource.action {
-            Action::Replace => Code::MasterReplaced,
+            Action::Replace => Code::ControlPlaneNodeReplaced,
             Action::Keep | Action::Create | Action::Update | Action::Destroy | Action::Forget => {
-                Code::MasterDestroyed
+                Code::ControlPlaneNodeDestroyed
             }
         };
         match machines.end(node.as_ref(), resource) {
@@ -234,9 +234,17 @@ fn stopped(
     findings: &mut Vec<Finding>,
 ) {
     findings.push(match machines.interruption(node) {
-        Some(Ok(why)) => Finding::warning(Code::MasterStopped, about, format!("{seen}; {why}")),
-        Some(Err(why)) => Finding::error(Code::MasterStopped, about, format!("{seen}; {why}")),
-        None => Finding::error(Code::MasterStopped, about, seen),
+        Some(Ok(why)) => Finding::warning(
+            Code::ControlPlaneNodeStopped,
+            about,
+            format!("{seen}; {why}"),
+        ),
+        Some(Err(why)) => Finding::error(
+            Code::ControlPlaneNodeStopped,
+            about,
+            format!("{seen}; {why}"),
+        ),
+        None => Finding::error(Code::ControlPlaneNodeStopped, about, seen),
     });
 }
 
@@ -290,7 +298,7 @@ fn stops_by_id(
     };
     let seen = "it stops the machine";
     match machines.kind(machine) {
-        Kind::Master(node) => {
+        Kind::ControlPlane(node) => {
             stopped(about, seen, node.as_ref(), machines, findings);
             touched.push(machine.address.clone());
         }
@@ -319,7 +327,7 @@ fn disk(resource: &Resource, machines: &Machines<'_>, findings: &mut Vec<Finding
         return;
     };
     match machines.kind(holder) {
-        Kind::Master(node) => {
+        Kind::ControlPlane(node) => {
             if let Some(Ok(())) = machines.end(node.as_ref(), holder) {
                 return;
             }

@@ -144,7 +144,7 @@ fn group(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
     };
     let keys = changing(resource);
     let only_grows = !keys.is_empty() && keys.into_iter().all(grows);
-    let may = !only_grows && machines.may_hold_a_master(resource);
+    let may = !only_grows && machines.may_hold_a_control_plane_node(resource);
     may.then(|| {
         let seen = format!(
             "{}; which machines it ends is not in the plan",
@@ -158,7 +158,7 @@ fn group(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
 fn other(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
     let may = resource.goes()
         && !is_no_machine(&resource.kind)
-        && matches!(machines.kind(resource), Kind::Master(_));
+        && matches!(machines.kind(resource), Kind::ControlPlane(_));
     may.then(|| {
         let seen = format!(
             "{}; it may be a control-plane node, or a part of one",
@@ -171,7 +171,7 @@ fn other(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
 /// Checks disks of other clouds by their names.
 fn disk(resource: &Resource) -> Option<Finding> {
     let of_control_plane = match called(resource) {
-        Kind::Master(_) => true,
+        Kind::ControlPlane(_) => true,
         Kind::Other => false,
         Kind::Unknown => resource.address.contains("etcd"),
     };
@@ -211,7 +211,7 @@ fn address(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
         ),
     };
     let (code, whose) = match kind {
-        Kind::Master(_) => (Code::AddressLost, whose),
+        Kind::ControlPlane(_) => (Code::AddressLost, whose),
         Kind::Unknown if holder.is_some() => {
             (Code::NotJudged, format!("{whose}, whose role is unknown"))
         }
@@ -237,7 +237,7 @@ fn record(plan: &TerraformPlan, resource: &Resource, machines: &Machines<'_>) ->
     let mut texts = BTreeSet::new();
     gather(&resource.before, &mut texts);
     let targets: BTreeSet<&str> = texts.iter().copied().filter(only_name).collect();
-    let leads_to = |other: &Resource, keys: &[&str]| {
+    let points_to = |other: &Resource, keys: &[&str]| {
         let mut values = keys.iter().filter_map(|key| other.was(key));
         values.any(|value| targets.contains(value.trim_end_matches('.')))
     };
@@ -245,7 +245,7 @@ fn record(plan: &TerraformPlan, resource: &Resource, machines: &Machines<'_>) ->
         .resources
         .iter()
         .filter(|other| matches!(other.kind.as_str(), "aws_lb" | "aws_alb"))
-        .find(|other| leads_to(other, &["dns_name"]) && of_api(plan, other));
+        .find(|other| points_to(other, &["dns_name"]) && of_api(plan, other));
     // The record points to a load balancer that is destroyed or replaced. The finding about the load balancer is sufficient.
     if balancer.is_some_and(Resource::goes) {
         return None;
@@ -256,14 +256,14 @@ fn record(plan: &TerraformPlan, resource: &Resource, machines: &Machines<'_>) ->
         .flat_map(|address| machines.by_address(address))
         .collect();
     for machine in machines.all() {
-        if leads_to(machine, &["private_dns", "public_dns"]) {
+        if points_to(machine, &["private_dns", "public_dns"]) {
             pointed.push(machine);
         }
     }
     let machine = pointed
         .iter()
         .copied()
-        .find(|machine| matches!(machines.kind(machine), Kind::Master(_)));
+        .find(|machine| matches!(machines.kind(machine), Kind::ControlPlane(_)));
     let unknown = pointed
         .iter()
         .copied()
@@ -281,7 +281,7 @@ fn record(plan: &TerraformPlan, resource: &Resource, machines: &Machines<'_>) ->
     let endpoint = machines.spec().map(of_endpoint);
     let target = balancer.or(machine);
     let named = ["k8s", "kube"].iter().any(|word| host.contains(word))
-        || matches!(called(resource), Kind::Master(_));
+        || matches!(called(resource), Kind::ControlPlane(_));
     let (code, seen) = match (endpoint, target) {
         (Some(true), _) => (Code::AddressLost, "it is the endpoint's name".to_owned()),
         (_, Some(target)) => (
@@ -314,7 +314,7 @@ fn way(resource: &Resource) -> Option<Finding> {
     let name = name.to_ascii_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
     let of_api = match called(resource) {
-        Kind::Master(_) => true,
+        Kind::ControlPlane(_) => true,
         Kind::Other => false,
         Kind::Unknown => has(&["k8s", "kube", "api"]),
     };

@@ -40,7 +40,7 @@ fn every_recorded_version_is_read() {
     assert!(!all.is_empty());
     for (name, text) in all {
         let contract = Contract::parse(&text).unwrap_or_else(|err| panic!("{name}: {err}"));
-        assert!(!contract.masters.is_empty(), "{name}");
+        assert!(!contract.control_plane_nodes.is_empty(), "{name}");
         let value: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(name, format!("v{}.json", value["version"]));
     }
@@ -58,19 +58,19 @@ fn version_1_has_everything() {
     } = &contract.endpoint.balancer;
     assert!(!public);
     assert_eq!(addresses["eu-central-1b"].to_string(), "10.0.16.250");
-    let masters: Vec<_> = contract
-        .masters
+    let control_plane_nodes: Vec<_> = contract
+        .control_plane_nodes
         .iter()
-        .map(|master| {
+        .map(|control_plane_node| {
             (
-                master.name.as_str(),
-                master.adopted,
-                master.etcd_volume_id.is_some(),
+                control_plane_node.name.as_str(),
+                control_plane_node.adopted,
+                control_plane_node.etcd_volume_id.is_some(),
             )
         })
         .collect();
     assert_eq!(
-        masters,
+        control_plane_nodes,
         [
             ("cp-1", false, true),
             ("cp-2", false, true),
@@ -236,8 +236,10 @@ fn leaving_nodes_are_not_in_the_inventory() {
     let mut value = first();
     let names = |value: &Value| -> Vec<String> {
         let inventory = Inventory::from(parse(value).unwrap());
-        let masters = inventory.masters.into_iter();
-        masters.map(|master| master.name).collect()
+        let control_plane_nodes = inventory.control_plane_nodes.into_iter();
+        control_plane_nodes
+            .map(|control_plane_node| control_plane_node.name)
+            .collect()
     };
     assert_eq!(names(&value), ["cp-1", "cp-2", "k8s-master"]);
     value["masters"][0]["leaving"] = json!(true);

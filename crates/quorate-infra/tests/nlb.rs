@@ -154,7 +154,7 @@ fn kinds_and_listeners() {
 }
 
 #[test]
-fn a_master_must_reach_itself() {
+fn a_control_plane_node_must_reach_itself() {
     let missing = |b: &mut Balancer| {
         b.groups[0].attributes.remove("preserve_client_ip.enabled");
     };
@@ -173,7 +173,7 @@ fn a_master_must_reach_itself() {
 }
 
 #[test]
-fn checks_ask_whether_a_master_is_ready() {
+fn checks_ask_whether_a_control_plane_node_is_ready() {
     type Change = fn(&mut HealthCheck);
     let wrong: [Change; 5] = [
         |check| check.protocol = "TCP".to_owned(),

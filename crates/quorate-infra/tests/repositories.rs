@@ -95,7 +95,7 @@ fn a_machine_is_known_by_whatever_names_it() {
 }
 
 #[test]
-fn masters_of_other_programs_are_none_of_kubernetes() {
+fn primaries_of_other_programs_are_no_control_plane_nodes() {
     let of = |name: &str, tag: &str| {
         let address = format!("aws_instance.{name}");
         found(&[change(&address, &REPLACED, machine(tag), machine(tag))])
@@ -146,7 +146,7 @@ fn a_scaling_group_may_hold_the_control_plane() {
 }
 
 #[test]
-fn the_address_of_a_master_is_not_given_away() {
+fn the_address_of_a_control_plane_node_is_not_given_away() {
     let stays = || {
         change(
             "aws_instance.k8s_master",
@@ -226,7 +226,7 @@ fn machines_of_other_clouds_are_judged_by_their_names() {
 }
 
 #[test]
-fn an_action_stops_a_master_without_any_change() {
+fn an_action_stops_a_control_plane_node_without_any_change() {
     let with = |kind: &str, config: Value| {
         let stays = change(
             "aws_instance.k8s_master",

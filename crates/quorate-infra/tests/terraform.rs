@@ -52,7 +52,7 @@ fn a_plan_that_does_nothing_is_fine() {
 }
 
 #[test]
-fn a_larger_type_stops_a_master() {
+fn a_larger_type_stops_a_control_plane_node() {
     assert_eq!(
         of("one-stopped"),
         [format!("control-plane-node-stopped {CP_2}")]
@@ -62,10 +62,10 @@ fn a_larger_type_stops_a_master() {
     assert_eq!(
         codes,
         [
-            Code::MasterStopped,
-            Code::MasterStopped,
-            Code::MasterStopped,
-            Code::MastersTogether
+            Code::ControlPlaneNodeStopped,
+            Code::ControlPlaneNodeStopped,
+            Code::ControlPlaneNodeStopped,
+            Code::ControlPlaneNodesTogether
         ]
     );
     assert!(
@@ -76,7 +76,7 @@ fn a_larger_type_stops_a_master() {
 }
 
 #[test]
-fn a_master_that_is_made_anew_or_ended_is_told() {
+fn a_control_plane_node_that_is_recreated_or_ended_is_told() {
     assert_eq!(
         of("one-replaced"),
         [format!("control-plane-node-replaced {CP_3}")]
@@ -91,8 +91,8 @@ fn a_master_that_is_made_anew_or_ended_is_told() {
 fn the_end_of_everything_is_told_as_that() {
     let all = lint(&plan("destroyed"), None);
     let count = |code| all.iter().filter(|finding| finding.code == code).count();
-    assert_eq!(count(Code::MasterDestroyed), 3);
-    assert_eq!(count(Code::MastersTogether), 1);
+    assert_eq!(count(Code::ControlPlaneNodeDestroyed), 3);
+    assert_eq!(count(Code::ControlPlaneNodesTogether), 1);
     // Load balancer, listener and target group.
     assert_eq!(count(Code::EndpointLost), 3);
     assert!(count(Code::ApiRuleRemoved) > 0);
@@ -132,7 +132,7 @@ fn who_loses_the_way_to_the_api_is_told() {
 }
 
 #[test]
-fn a_balancer_that_is_made_anew_is_told() {
+fn a_balancer_that_is_recreated_is_told() {
     let found = of("balancer-replaced");
     assert!(
         found.contains(&"endpoint-lost aws_lb.api".to_owned()),
@@ -149,7 +149,11 @@ fn a_balancer_that_is_made_anew_is_told() {
 fn what_is_only_marked_can_be_kept() {
     for (name, kind, code) in [
         ("balancer-replaced", "aws_lb", Code::EndpointLost),
-        ("one-replaced", "aws_instance", Code::MasterReplaced),
+        (
+            "one-replaced",
+            "aws_instance",
+            Code::ControlPlaneNodeReplaced,
+        ),
     ] {
         let mut written: serde_json::Value = serde_json::from_str(&text(name)).expect("JSON");
         let changes = written["resource_changes"].as_array_mut().expect("changes");
@@ -207,7 +211,7 @@ fn lifted_protection_is_worth_a_word() {
 }
 
 #[test]
-fn adopting_a_master_leaves_it_alone_unless_its_type_is_wrong() {
+fn adopting_a_control_plane_node_leaves_it_alone_unless_its_type_is_wrong() {
     assert_eq!(of("adopted"), [""; 0]);
     assert_eq!(
         of("adopted-stopped"),
@@ -221,11 +225,11 @@ fn cluster(name: &str) -> (TerraformPlan, Spec) {
     let json: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     for (host, seen) in [("cp-1", "a"), ("cp-2", "b"), ("cp-3", "c")] {
         let resources = json["resource_changes"].as_array().expect("a list");
-        let master = resources
+        let control_plane_node = resources
             .iter()
             .find(|each| each["type"] == "aws_instance" && each["index"] == host)
             .expect("a master");
-        let address = master["change"]["before"]["private_ip"]
+        let address = control_plane_node["change"]["before"]["private_ip"]
             .as_str()
             .expect("its address");
         text = text.replace(
@@ -247,7 +251,7 @@ fn with(name: &str, seen: &Observation) -> Vec<Finding> {
 }
 
 #[test]
-fn the_guard_judges_a_master_that_stops() {
+fn the_guard_judges_a_control_plane_node_that_stops() {
     let found = with("one-stopped", &seeing::seen("a+ b+ c+"));
     assert_eq!(
         short(&found),
@@ -276,7 +280,11 @@ fn the_guard_judges_a_master_that_stops() {
     );
     // The quorum guard permits stopping each node alone, but stopping all of them in one plan is still an error.
     let found = with("all-stopped", &seeing::seen("a+ b+ c+"));
-    assert!(found.iter().any(|one| one.code == Code::MastersTogether));
+    assert!(
+        found
+            .iter()
+            .any(|one| one.code == Code::ControlPlaneNodesTogether)
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use tokio::sync::Mutex;
 
-use crate::connect::{Body, Opened, Progress, Sender, Target};
+use crate::connect::{Body, Opened, PhaseTracker, Sender, Target};
 use crate::{Credentials, KubeError, Kubeconfig, Phase};
 
 /// The default size limit of a response, in bytes. A list of a few thousand pods is shorter.
@@ -168,10 +168,10 @@ impl Client {
     /// # Errors
     /// See [`KubeError`]. Never returns [`KubeError::Status`].
     pub async fn raw(&self, request: Request, within: Duration) -> Result<Response, KubeError> {
-        let progress = Progress::default();
+        let progress = PhaseTracker::default();
         let call = async {
             let prepared = self.inner.prepare(&request)?;
-            let mut sender = self.inner.take_kept(&progress).await?;
+            let mut sender = self.inner.take_shared(&progress).await?;
             let answer = self
                 .inner
                 .exchange(&mut sender, prepared, &progress)
@@ -188,7 +188,7 @@ impl Client {
             result,
             Err(KubeError::Deadline { .. } | KubeError::Broken { .. })
         ) {
-            self.inner.drop_kept();
+            self.inner.drop_shared();
         }
         result
     }
@@ -203,7 +203,7 @@ impl Client {
     /// # Errors
     /// [`KubeError::Unreachable`], [`KubeError::Tls`], [`KubeError::Deadline`], [`KubeError::Broken`].
     pub async fn open(&self, within: Duration) -> Result<Connection, KubeError> {
-        let progress = Progress::default();
+        let progress = PhaseTracker::default();
         let Opened {
             sender,
             timings,
@@ -226,10 +226,10 @@ impl Client {
         request: Request,
         within: Duration,
     ) -> Result<(http::Response<Incoming>, Sender), KubeError> {
-        let progress = Progress::default();
+        let progress = PhaseTracker::default();
         let call = async {
             let prepared = self.inner.prepare(&request)?;
-            let mut sender = self.inner.take_kept(&progress).await?;
+            let mut sender = self.inner.take_shared(&progress).await?;
             let answer = self
                 .inner
                 .exchange(&mut sender, prepared, &progress)
@@ -241,7 +241,7 @@ impl Client {
             result,
             Err(KubeError::Deadline { .. } | KubeError::Broken { .. })
         ) {
-            self.inner.drop_kept();
+            self.inner.drop_shared();
         }
         result
     }
@@ -264,7 +264,7 @@ impl Connection {
     /// # Errors
     /// See [`KubeError`]. Never returns [`KubeError::Status`].
     pub async fn raw(&mut self, request: Request, within: Duration) -> Result<Response, KubeError> {
-        let progress = Progress::default();
+        let progress = PhaseTracker::default();
         let inner = &self.inner;
         let sender = &mut self.sender;
         let call = async {
@@ -281,7 +281,7 @@ impl Inner {
     async fn limit<T>(
         &self,
         within: Duration,
-        progress: &Progress,
+        progress: &PhaseTracker,
         call: impl Future<Output = Result<T, KubeError>>,
     ) -> Result<T, KubeError> {
         match tokio::time::timeout(within, call).await {
@@ -296,7 +296,7 @@ impl Inner {
 
     /// Drops the shared connection without waiting for the lock. If another call holds the lock, it is already opening a new connection, and waiting
     /// would exceed the deadline.
-    fn drop_kept(&self) {
+    fn drop_shared(&self) {
         if let Ok(mut kept) = self.kept.try_lock() {
             *kept = None;
         }
@@ -337,7 +337,7 @@ impl Inner {
     }
 
     /// Returns the shared connection, or opens a new one if there is none or it has ended. An HTTP/1.1 connection is removed from the slot.
-    async fn take_kept(&self, progress: &Progress) -> Result<Sender, KubeError> {
+    async fn take_shared(&self, progress: &PhaseTracker) -> Result<Sender, KubeError> {
         let mut kept = self.kept.lock().await;
         match kept.take() {
             Some(Sender::Http2(sender)) if !sender.is_closed() => {
@@ -363,7 +363,7 @@ impl Inner {
         &self,
         sender: &mut Sender,
         mut request: http::Request<Body>,
-        progress: &Progress,
+        progress: &PhaseTracker,
     ) -> Result<http::Response<Incoming>, KubeError> {
         let unsent = |source| self.target.broken(false, source);
         let result = match sender {

@@ -53,9 +53,9 @@ pub(crate) struct Target {
 
 /// The phase that a call has reached. It can still be read after the call timed out.
 #[derive(Default)]
-pub(crate) struct Progress(AtomicU8);
+pub(crate) struct PhaseTracker(AtomicU8);
 
-impl Progress {
+impl PhaseTracker {
     pub(crate) fn enter(&self, phase: Phase) {
         self.0.store(phase as u8, Ordering::Relaxed);
     }
@@ -134,7 +134,7 @@ impl Target {
         }
     }
 
-    pub(crate) async fn open(&self, progress: &Progress) -> Result<Opened, KubeError> {
+    pub(crate) async fn open(&self, progress: &PhaseTracker) -> Result<Opened, KubeError> {
         let unreachable = |source| KubeError::Unreachable {
             peer: self.peer(),
             source,

@@ -22,11 +22,11 @@ use tracing::{info, warn};
 use crate::admin::{Status, Totals};
 use crate::backend::{Backend, Lease, RouteTable, Routes};
 use crate::config::{Config, ConfigError};
-use crate::handover::Inherited;
 use crate::health::Rules;
 use crate::link::Target;
-use crate::pool::{DrainError, MemberId, Pool, Standing};
+use crate::pool::{DrainError, MemberId, Pool, SavedBackend};
 use crate::probe::watch;
+use crate::takeover::Inherited;
 use crate::tls::{self, Trust};
 use crate::worker::{Adopted, Command, Mailbox, Shared};
 use resources::{bind, connections_max, worker_count, workers};
@@ -200,7 +200,7 @@ impl Balancer {
             accepting: AtomicBool::new(false),
             reloads: AtomicU64::new(0),
         };
-        balancer.change(config, &inherited.standings)?;
+        balancer.change(config, &inherited.saved_backends)?;
         balancer.adopt(inherited);
         if timeout(FIRST_LOOK_MAX, balancer.pool.first_look())
             .await
@@ -256,7 +256,7 @@ impl Balancer {
         Ok(reloaded)
     }
 
-    fn change(&self, config: Config, former: &[Standing]) -> Result<Reloaded, StartError> {
+    fn change(&self, config: Config, former: &[SavedBackend]) -> Result<Reloaded, StartError> {
         let trust = if config.backends.is_empty() {
             None
         } else {
@@ -304,8 +304,8 @@ impl Balancer {
             let slot = taken.trailing_ones() as u8;
             *taken |= 1 << slot;
             let record = Arc::new(Backend::new(&backend.name, backend.address, slot));
-            let standing = former.iter().find(|standing| standing.name == backend.name);
-            let id = self.pool.add(Arc::clone(&record), standing);
+            let saved = former.iter().find(|saved| saved.name == backend.name);
+            let id = self.pool.add(Arc::clone(&record), saved);
             control.members.insert(
                 backend.name.clone(),
                 Live {
@@ -392,7 +392,7 @@ impl Balancer {
     /// connection limit, `status`, and a stop that waits for the last connection include them from the start.
     pub(crate) fn adopt(&self, inherited: Inherited) {
         let mut control = self.control();
-        let mut strangers: BTreeMap<SocketAddr, Arc<Backend>> = BTreeMap::new();
+        let mut unknown_backends: BTreeMap<SocketAddr, Arc<Backend>> = BTreeMap::new();
         let mut shares: Vec<Vec<Adopted>> = self.mailboxes.iter().map(|_| Vec::new()).collect();
         let count = inherited.connections.len() as u32;
         self.shared.active.fetch_add(count, Ordering::SeqCst);
@@ -405,7 +405,7 @@ impl Balancer {
                 let backend = match known {
                     Some(live) => Arc::clone(&live.backend),
                     // The backend was removed while it still had connections. They may end normally.
-                    None => Arc::clone(strangers.entry(address).or_insert_with(|| {
+                    None => Arc::clone(unknown_backends.entry(address).or_insert_with(|| {
                         Arc::new(Backend::new(
                             &address.to_string(),
                             address,
@@ -427,7 +427,7 @@ impl Balancer {
             mailbox.send(Command::Adopt(share));
         }
         let drain_max = control.config.connections.drain_max;
-        for backend in strangers.into_values() {
+        for backend in unknown_backends.into_values() {
             let mailboxes = Arc::clone(&self.mailboxes);
             control.leaving.spawn(async move {
                 if timeout(drain_max, backend.emptied()).await.is_err() {
@@ -499,8 +499,8 @@ impl Balancer {
     }
 
     /// The backend states that the next process image needs.
-    pub(crate) fn standings(&self) -> Vec<Standing> {
-        self.pool.standings()
+    pub(crate) fn saved_backends(&self) -> Vec<SavedBackend> {
+        self.pool.saved_backends()
     }
 
     pub(crate) fn mailboxes(&self) -> &[Arc<Mailbox>] {

@@ -27,7 +27,7 @@ const OTHERS_MAX: Duration = Duration::from_millis(100);
 
 /// What the next process image has to know about a backend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct SavedBackend {
     pub name: String,
     pub up: bool,
     pub drained: bool,
@@ -164,10 +164,10 @@ impl Pool {
     }
 
     /// Adds a backend. It gets no connections until it is up, unless no backend is. A backend that was up in the previous process image starts as up.
-    pub(crate) fn add(&self, backend: Arc<Backend>, former: Option<&Standing>) -> MemberId {
+    pub(crate) fn add(&self, backend: Arc<Backend>, former: Option<&SavedBackend>) -> MemberId {
         let now = self.now();
-        let up = former.is_some_and(|standing| standing.up);
-        let drained = former.is_some_and(|standing| standing.drained);
+        let up = former.is_some_and(|saved| saved.up);
+        let drained = former.is_some_and(|saved| saved.drained);
         let mut inner = self.lock();
         let id = inner.next;
         inner.next += 1;
@@ -444,8 +444,8 @@ impl Pool {
     }
 
     /// The backend states that the next process image needs.
-    pub(crate) fn standings(&self) -> Vec<Standing> {
-        let standing = |member: &Member| Standing {
+    pub(crate) fn saved_backends(&self) -> Vec<SavedBackend> {
+        let saved = |member: &Member| SavedBackend {
             name: member.backend.name.clone(),
             // A suspect backend counts as up: suspicion lasts only moments, and the new image checks it again.
             up: matches!(member.tracker.state(), State::Up | State::Suspect),
@@ -453,7 +453,7 @@ impl Pool {
         };
         self.lock()
             .staying()
-            .map(|(_, member)| standing(member))
+            .map(|(_, member)| saved(member))
             .collect()
     }
 

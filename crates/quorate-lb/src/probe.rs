@@ -196,7 +196,7 @@ async fn keep(pool: &Pool, target: &Target, stream: TlsStream<TcpStream>) -> End
             tokio::select! {
                 biased;
                 end = &mut connection => return ended(end, requests.clone().ready()).await,
-                answer = readyz.answer() => heard(pool, id, answer, &mut broken),
+                answer = readyz.answer() => record_answer(pool, id, answer, &mut broken),
                 () = &mut alarm => {
                     note_lateness(pool, alarm.deadline());
                     let now = Instant::now();
@@ -231,7 +231,7 @@ async fn keep(pool: &Pool, target: &Target, stream: TlsStream<TcpStream>) -> End
                     }
                     Err(_) => return ended(connection.await, requests.clone().ready()).await,
                 },
-                answer = readyz.answer() => heard(pool, id, answer, &mut broken),
+                answer = readyz.answer() => record_answer(pool, id, answer, &mut broken),
                 () = host.answer() => {}
                 () = &mut alarm => {
                     note_lateness(pool, alarm.deadline());
@@ -282,7 +282,7 @@ async fn ended<T>(
     }
 }
 
-fn heard(pool: &Pool, id: MemberId, answer: Readyz, broken: &mut u32) {
+fn record_answer(pool: &Pool, id: MemberId, answer: Readyz, broken: &mut u32) {
     match answer {
         Readyz::Said(200, body) => {
             *broken = 0;

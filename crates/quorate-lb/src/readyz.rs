@@ -29,16 +29,16 @@ pub(crate) enum Readyz {
 #[derive(Debug)]
 pub(crate) struct Asker {
     target: Target,
-    kept: Option<Kept>,
+    kept: Option<OpenConnection>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct OpenConnection {
     requests: SendRequest<Empty<Bytes>>,
     driver: AbortHandle,
 }
 
-impl Drop for Kept {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.driver.abort();
     }
@@ -69,7 +69,7 @@ impl Asker {
         self.over(kept).await
     }
 
-    async fn open(&self) -> Result<Kept, String> {
+    async fn open(&self) -> Result<OpenConnection, String> {
         let stream = dial(&self.target, Protocol::Http1)
             .await
             .map_err(|err| err.words().to_owned())?;
@@ -78,10 +78,10 @@ impl Asker {
             .map_err(|err| format!("HTTP: {err}"))?;
         // The next request notices if the connection has ended.
         let driver = tokio::spawn(async move { drop(connection.await) }).abort_handle();
-        Ok(Kept { requests, driver })
+        Ok(OpenConnection { requests, driver })
     }
 
-    async fn over(&mut self, mut kept: Kept) -> Result<(u16, Vec<u8>), String> {
+    async fn over(&mut self, mut kept: OpenConnection) -> Result<(u16, Vec<u8>), String> {
         let text = |err: hyper::Error| format!("HTTP: {err}");
         kept.requests.ready().await.map_err(text)?;
         let request = Request::get("/readyz")

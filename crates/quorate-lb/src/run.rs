@@ -17,8 +17,8 @@ use crate::admin::{Request, Response};
 use crate::admin_server::{AdminSocket, Asked, SocketError};
 use crate::balancer::{Balancer, StartError};
 use crate::config::{Config, ConfigError};
-use crate::handover::{self, HandoverError, Inherited};
 use crate::systemd::{Herald, Message, watchdog};
+use crate::takeover::{self, Inherited, TakeoverError};
 use crate::worker::Mailbox;
 
 /// How often the status line in systemd is updated, unless the watchdog needs shorter intervals.
@@ -41,7 +41,7 @@ pub enum RunError {
     Start(#[from] StartError),
     /// The connections of the previous process image could not be taken over.
     #[error(transparent)]
-    Handover(#[from] HandoverError),
+    Takeover(#[from] TakeoverError),
     /// Signal handlers could not be installed.
     #[error("cannot listen to signals")]
     Signals(#[source] io::Error),
@@ -187,7 +187,7 @@ impl Process {
 
     /// Checks everything that can be checked in advance: after the exec it is too late to refuse.
     fn may_upgrade(&self) -> Result<String, RunError> {
-        let program = handover::own_program()?;
+        let program = takeover::own_program()?;
         Config::load(&self.config_path)?;
         let connections = self.balancer.connections();
         Ok(format!(
@@ -198,7 +198,7 @@ impl Process {
 
     fn upgrade(&self) {
         info!("replacing the process");
-        match handover::replace(&self.balancer) {
+        match takeover::replace(&self.balancer) {
             Ok(never) => match never {},
             Err(err) => {
                 error!(

@@ -198,7 +198,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Errors of `nft`.
-    pub async fn mend(&self, cuts: impl IntoIterator<Item = Cut>) -> Result<()> {
+    pub async fn heal(&self, cuts: impl IntoIterator<Item = Cut>) -> Result<()> {
         let ended: BTreeSet<Cut> = cuts.into_iter().collect();
         self.with(move |home| home.change_cuts(|cuts| cuts.retain(|cut| !ended.contains(cut))))
             .await
@@ -208,7 +208,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Errors of `nft`.
-    pub async fn mend_all(&self) -> Result<()> {
+    pub async fn heal_all(&self) -> Result<()> {
         self.with(|home| home.change_cuts(BTreeSet::clear)).await
     }
 

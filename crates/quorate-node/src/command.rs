@@ -47,7 +47,7 @@ pub(crate) struct Command {
 /// The output of a program that succeeded.
 #[derive(Debug)]
 pub(crate) struct Output {
-    stdout: Kept,
+    stdout: Captured,
     command: String,
 }
 
@@ -69,7 +69,7 @@ impl Output {
 
 /// The kept part of a stream.
 #[derive(Debug, Default)]
-struct Kept {
+struct Captured {
     bytes: Vec<u8>,
     /// The stream had more output.
     is_cut: bool,
@@ -239,7 +239,10 @@ impl Tools {
         }
     }
 
-    async fn finish(&self, command: &Command) -> Result<(ExitStatus, Kept, Kept), CommandError> {
+    async fn finish(
+        &self,
+        command: &Command,
+    ) -> Result<(ExitStatus, Captured, Captured), CommandError> {
         let mut running = self.start(command)?;
         match timeout(command.within, running.end(command.output_bytes_max)).await {
             Ok((Ok(status), stdout, stderr)) => Ok((status, stdout, stderr)),
@@ -296,7 +299,7 @@ struct Running {
 
 impl Running {
     /// Waits until the program has ended, and everything that it has started has closed its output.
-    async fn end(&mut self, bytes_max: usize) -> (io::Result<ExitStatus>, Kept, Kept) {
+    async fn end(&mut self, bytes_max: usize) -> (io::Result<ExitStatus>, Captured, Captured) {
         let stdout = self.child.stdout.take().expect("it is piped");
         let stderr = self.child.stderr.take().expect("it is piped");
         let ended = tokio::join!(
@@ -330,7 +333,7 @@ impl Drop for Running {
 }
 
 /// Programs differ in the stream to which they write errors.
-fn said(stdout: Kept, stderr: Kept) -> String {
+fn said(stdout: Captured, stderr: Captured) -> String {
     let any = stderr.bytes.iter().any(|b| !b.is_ascii_whitespace());
     shown::tail(if any { &stderr.bytes } else { &stdout.bytes })
 }
@@ -344,8 +347,8 @@ fn how(status: ExitStatus) -> String {
     }
 }
 
-async fn capped(mut from: impl AsyncRead + Unpin, bytes_max: usize) -> Kept {
-    let mut kept = Kept::default();
+async fn capped(mut from: impl AsyncRead + Unpin, bytes_max: usize) -> Captured {
+    let mut kept = Captured::default();
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match from.read(&mut chunk).await {

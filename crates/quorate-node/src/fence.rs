@@ -24,7 +24,7 @@ use crate::{
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Kept {
+struct FenceFile {
     highest: Fence,
     claim: Option<Claim>,
 }
@@ -46,7 +46,7 @@ impl From<Refusal> for FenceError {
 
 /// Exists as long as a session serves the current operator.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct SessionLock {
     fence: Fence,
     // Closing the file releases the lock.
     _lock: File,
@@ -67,7 +67,7 @@ impl<'a> Fences<'a> {
         self.paths.state("fence.json")
     }
 
-    fn kept(&self) -> Result<Kept, FileError> {
+    fn kept(&self) -> Result<FenceFile, FileError> {
         Ok(durable::read_json(&self.file())?.unwrap_or_default())
     }
 
@@ -93,9 +93,9 @@ impl<'a> Fences<'a> {
     pub(crate) fn claim(
         &self,
         claim: Claim,
-        held: Option<&Held>,
+        held: Option<&SessionLock>,
         mark: Option<&HostMark>,
-    ) -> Result<(Fencing, Held), FenceError> {
+    ) -> Result<(Fencing, SessionLock), FenceError> {
         if let Some(mark) = mark
             && mark.cluster != claim.intent.spec.name
         {
@@ -104,7 +104,7 @@ impl<'a> Fences<'a> {
         let _alone = self.alone()?;
         let kept = self.kept()?;
         self.judge(&kept, &claim, held, mark)?;
-        let kept = Kept {
+        let kept = FenceFile {
             highest: claim.fence,
             claim: Some(claim.clone()),
         };
@@ -121,9 +121,9 @@ impl<'a> Fences<'a> {
 
     fn judge(
         &self,
-        kept: &Kept,
+        kept: &FenceFile,
         claim: &Claim,
-        held: Option<&Held>,
+        held: Option<&SessionLock>,
         mark: Option<&HostMark>,
     ) -> Result<(), FenceError> {
         let fenced = || Refusal::LockLost {
@@ -199,11 +199,11 @@ impl<'a> Fences<'a> {
     }
 
     /// Marks this session as one that serves the operator with that token.
-    pub(crate) fn hold(&self, fence: Fence) -> Result<Held, FileError> {
+    pub(crate) fn hold(&self, fence: Fence) -> Result<SessionLock, FileError> {
         let path = self.holder(fence);
         let lock = self.open(&path)?;
         lock.lock_shared().map_err(FileError::new("lock", &path))?;
-        Ok(Held { fence, _lock: lock })
+        Ok(SessionLock { fence, _lock: lock })
     }
 
     /// Whether a session currently serves the operator with that token.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_kube::Client;
-use quorate_plan::{Handover, Sealed, admit::Recipient};
+use quorate_plan::{Sealed, SecretTransfer, admit::Recipient};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
@@ -34,7 +34,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// If this host does not have the secret, or cannot create it.
 pub(crate) async fn give(
     paths: &Paths,
-    what: &Handover,
+    what: &SecretTransfer,
     to: &Recipient,
 ) -> Result<Sealed, ActionError> {
     let mark = facts::mark(paths)?;
@@ -49,12 +49,12 @@ pub(crate) async fn give(
         ));
     }
     Ok(match what {
-        Handover::CaSet { .. } => seal(&ca_set(paths)?, to)?,
-        Handover::ClusterCa { .. } => {
+        SecretTransfer::CaSet { .. } => seal(&ca_set(paths)?, to)?,
+        SecretTransfer::ClusterCa { .. } => {
             let pem = Zeroizing::new(needed(paths, "ca.crt")?);
             seal(&ClusterCa { pem }, to)?
         }
-        Handover::JoinToken { .. } => seal(&join_token(paths).await?, to)?,
+        SecretTransfer::JoinToken { .. } => seal(&join_token(paths).await?, to)?,
     })
 }
 
@@ -130,7 +130,7 @@ mod tests {
     async fn the_ca_set_reaches_its_receiver_and_nobody_else() {
         let machine = testing::machine();
         let receiver = seal::Identity::generate();
-        let what = Handover::CaSet {
+        let what = SecretTransfer::CaSet {
             from: "cp-1".parse().unwrap(),
         };
         let asked = async || give(&machine.paths, &what, &receiver.recipient()).await;
@@ -152,7 +152,7 @@ mod tests {
                 .iter()
                 .all(|(name, bytes)| bytes.as_slice() == name.as_bytes())
         );
-        let other = Handover::ClusterCa {
+        let other = SecretTransfer::ClusterCa {
             from: "cp-2".parse().unwrap(),
         };
         let err = give(&machine.paths, &other, &receiver.recipient())

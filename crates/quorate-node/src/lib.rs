@@ -7,7 +7,7 @@
 //! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token` and `backup` contain plaintext
 //! secrets.
 
-mod aside;
+mod archive_dir;
 mod backup;
 mod balancer;
 mod beneath;

@@ -18,7 +18,7 @@ use crate::{
     backup::take::{Origin, Taken},
     durable::{self, FileError},
     error::ActionError,
-    facts::{self, KEPT, NOTE, kept},
+    facts::{self, CONVERSION_BACKUP, NOTE, kept},
     paths::Paths,
     shown,
 };
@@ -92,7 +92,10 @@ pub async fn send_backup(
     taken.files.extend(originals(paths)?);
     durable::remove(&kept(paths, OFFER))?;
     let offer = taken.write(recipients, Parts::new(out))?.end();
-    let offer = offer.map_err(FileError::new("send the archive from", &paths.state(KEPT)))?;
+    let offer = offer.map_err(FileError::new(
+        "send the archive from",
+        &paths.state(CONVERSION_BACKUP),
+    ))?;
     Ok(durable::write_json(&kept(paths, OFFER), &offer)?)
 }
 
@@ -111,7 +114,7 @@ fn originals(paths: &Paths) -> Result<BTreeMap<String, PathBuf>, FileError> {
                 open.push(format!("{name}/{}", entry.file_name().to_string_lossy()));
             }
         } else if path.is_file() {
-            found.insert(format!("{KEPT}/{name}"), path);
+            found.insert(format!("{CONVERSION_BACKUP}/{name}"), path);
         }
     }
     Ok(found)
@@ -337,7 +340,7 @@ mod tests {
         ([data.as_slice(), &sum].concat(), facts::hex(&sum))
     }
 
-    fn kept_master() -> Machine {
+    fn backed_up_node() -> Machine {
         let machine = testing::machine();
         let (bytes, sha256) = snapshot();
         machine.write("/var/lib/quorate/conversion/etcd.snapshot", &bytes);
@@ -397,7 +400,7 @@ mod tests {
 
     #[test]
     fn format_1_is_opened_and_unpacked() {
-        let plain = format_1(&kept_master());
+        let plain = format_1(&backed_up_node());
         let contents = read_backup(plain.as_slice(), None).unwrap();
         let (bytes, sha256) = snapshot();
         assert_eq!(contents.snapshot, Some((bytes.len() as u64, sha256)));
@@ -417,7 +420,7 @@ mod tests {
 
     #[test]
     fn a_damaged_snapshot_in_format_1_is_refused() {
-        let machine = kept_master();
+        let machine = backed_up_node();
         let (mut bytes, _) = snapshot();
         bytes[5] ^= 1;
         machine.write("/var/lib/quorate/conversion/etcd.snapshot", &bytes);
@@ -427,12 +430,12 @@ mod tests {
 
     #[test]
     fn only_recipients_open_the_parts_and_damage_is_reported() {
-        let [one, other, stranger] = [(); 3].map(|()| Identities::generate());
+        let [one, other, outsider] = [(); 3].map(|()| Identities::generate());
         let parse = |text: &str| Identities::parse(Path::new("key"), text);
         let mut stream = Vec::new();
         let recipients = [one.1.clone(), other.1.clone()];
         let mut out = keys::encrypt(&recipients, Parts::new(&mut stream)).unwrap();
-        out.write_all(&format_1(&kept_master())).unwrap();
+        out.write_all(&format_1(&backed_up_node())).unwrap();
         let offer = out.finish().unwrap().end().unwrap();
         let sealed = joined(&stream).unwrap();
         assert_eq!(offer.bytes, sealed.len() as u64);
@@ -452,9 +455,9 @@ mod tests {
             &[b'A'; 60_000],
         ]
         .concat();
-        let stranger = parse(&stranger.0).unwrap();
+        let outsider = parse(&outsider.0).unwrap();
         for bytes in [sealed.as_slice(), endless.as_slice(), b"hello".as_slice()] {
-            assert!(matches!(stranger.decrypt(bytes), Err(KeyError::Decrypt(_))));
+            assert!(matches!(outsider.decrypt(bytes), Err(KeyError::Decrypt(_))));
         }
         assert!(matches!(parse("# nothing\n"), Err(KeyError::Identity(_))));
         let encrypt = |to: &[String]| keys::encrypt(to, io::sink()).err();
@@ -465,7 +468,7 @@ mod tests {
 
     #[test]
     fn the_archive_gets_the_originals_that_other_backups_lack() {
-        let machine = kept_master();
+        let machine = backed_up_node();
         for name in ["files/etc/hosts", "objects/kube-proxy.json", OFFER] {
             machine.write(&format!("/var/lib/quorate/conversion/{name}"), "{}");
         }

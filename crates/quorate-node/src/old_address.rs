@@ -26,7 +26,7 @@ const RULES: &str = "old-address.nft";
 const NOTE: &str = "old-address.json";
 
 /// Maximum number of recorded addresses. When it is reached, no address is added, and none is removed for a new one.
-const CALLERS_MAX: u32 = 4096;
+const CLIENTS_MAX: u32 = 4096;
 /// How long the kernel keeps the time at which recording started, in seconds: longer than any period that an operator may request.
 const LOOKS_S: u64 = 400 * 86_400;
 
@@ -45,13 +45,13 @@ pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Seen<Option<OldAddress
         Ok(Some(kernel)) => Seen::now(Some(OldAddress {
             loaded: kernel.refuses == rule.refuse,
             rule,
-            callers: kernel.callers,
+            connected_clients: kernel.connected_clients,
             over: kernel.over,
         })),
         Ok(None) => Seen::now(Some(OldAddress {
             rule,
             loaded: false,
-            callers: BTreeSet::new(),
+            connected_clients: BTreeSet::new(),
             over: Duration::ZERO,
         })),
         Err(error) => unknown(&error),
@@ -62,7 +62,7 @@ pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Seen<Option<OldAddress
 #[derive(Debug, PartialEq, Eq)]
 struct Kernel {
     refuses: bool,
-    callers: BTreeSet<IpAddr>,
+    connected_clients: BTreeSet<IpAddr>,
     /// Time since the table was loaded, by any program. It starts without recorded addresses.
     over: Duration,
 }
@@ -109,7 +109,7 @@ fn kernel(json: &str) -> Option<Kernel> {
             let parts = one["rule"]["expr"].as_array();
             parts.is_some_and(|parts| parts.iter().any(|part| part.get("reject").is_some()))
         }),
-        callers: set("callers")?.iter().map(address).collect::<Option<_>>()?,
+        connected_clients: set("callers")?.iter().map(address).collect::<Option<_>>()?,
         over: Duration::from_secs(LOOKS_S.saturating_sub(left)),
     })
 }
@@ -192,7 +192,7 @@ pub(crate) fn rules(rule: &OldAddressRule) -> Option<String> {
          delete table ip {TABLE}\n\
          table ip {TABLE} {{\n\
          \tset inside {{\n\t\t{KEY}\n\t\tflags interval\n\t\tauto-merge\n\t\telements = {{ {} }}\n\t}}\n\
-         \tset callers {{\n\t\t{KEY}\n\t\tsize {CALLERS_MAX}\n\t\tflags dynamic,timeout\n\t\ttimeout {}s\n\t}}\n\
+         \tset callers {{\n\t\t{KEY}\n\t\tsize {CLIENTS_MAX}\n\t\tflags dynamic,timeout\n\t\ttimeout {}s\n\t}}\n\
          \tset looks {{\n\t\t{KEY}\n\t\tflags timeout\n\t\telements = {{ 0.0.0.0 timeout {LOOKS_S}s }}\n\t}}\n\
          \tchain input {{\n\
          \t\ttype filter hook input priority filter; policy accept;\n\
@@ -279,7 +279,10 @@ mod tests {
             let expected: BTreeSet<IpAddr> = ["10.9.9.9", "10.9.9.10"]
                 .map(|one| one.parse().unwrap())
                 .into();
-            assert_eq!((kernel.callers, kernel.refuses), (expected, refuse));
+            assert_eq!(
+                (kernel.connected_clients, kernel.refuses),
+                (expected, refuse)
+            );
             assert!(kernel.over < Duration::from_mins(1), "{said}");
             assert!(!is_loaded(lines.next().unwrap()), "{said}");
         }
@@ -307,7 +310,7 @@ mod tests {
             format!(r#","elem":[{{"elem":{{"val":"0.0.0.0","timeout":1,"expires":{s}}}}}]"#)
         };
         let nobody = kernel(&table("", &left(LOOKS_S - 61))).unwrap();
-        assert_eq!(nobody.callers, BTreeSet::new());
+        assert_eq!(nobody.connected_clients, BTreeSet::new());
         assert!(!nobody.refuses);
         assert_eq!(nobody.over, Duration::from_mins(1));
         let long = kernel(&table("", "")).unwrap();

@@ -3,7 +3,7 @@
 
 use quorate_plan::{
     Fence, MemberId,
-    observation::{Founding, HostMark, MemberMark, OldAddressRule, Rehearsal, VolumeMark},
+    observation::{Bootstrap, DryRun, HostMark, MemberMark, OldAddressRule, VolumeMark},
 };
 
 use crate::{
@@ -55,14 +55,14 @@ fn the_operation() {
 
 #[test]
 fn its_part_in_etcd() {
-    let founding = Founding {
+    let bootstrap = Bootstrap {
         nodes: ["cp-1", "cp-2", "cp-3"]
             .map(|name| name.parse().unwrap())
             .into(),
         done: true,
         restarts: 1,
     };
-    assert_eq!(facts::founding(&host()).unwrap(), Some(founding));
+    assert_eq!(facts::bootstrap(&host()).unwrap(), Some(bootstrap));
     let member = MemberMark {
         cluster_id: "cdf818194e3a8c32".into(),
         member: MemberId(0x8e9e_05c5_2164_694d),
@@ -78,7 +78,7 @@ fn what_is_installed() {
     assert!(!installed.from_packages);
     let files: Vec<_> = installed.files.keys().collect();
     assert_eq!(files, [std::path::Path::new("/usr/local/bin/kubelet")]);
-    let rendered: Rehearsal = read_json(&host().run(facts::REHEARSAL)).unwrap().unwrap();
+    let rendered: DryRun = read_json(&host().run(facts::DRY_RUN)).unwrap().unwrap();
     assert_eq!(rendered.settings, "ef".repeat(32));
     assert_eq!(
         rendered.manifests["etcd"].flag("data-dir"),

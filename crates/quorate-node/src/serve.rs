@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use nix::sys::resource::{Resource, setrlimit};
-use quorate_plan::wire::{Answer, Call, Carried, GREETING};
+use quorate_plan::wire::{Answer, Call, GREETING, RelayedRequest};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
@@ -150,7 +150,7 @@ pub fn keep_memory_private() {
 /// # Errors
 /// If the running binary cannot be read. All other errors are in the response.
 pub async fn run(
-    carried: Carried,
+    relayed: RelayedRequest,
     paths: Paths,
     progress: &mut dyn FnMut(String),
 ) -> Result<Answer, ServeError> {
@@ -159,7 +159,7 @@ pub async fn run(
     let session = Session::begin(paths).map_err(ServeError::Binary)?;
     let (send, mut news) = mpsc::unbounded_channel();
     let sender = Progress(send);
-    let answering = session.carried(carried, &sender);
+    let answering = session.relayed(relayed, &sender);
     tokio::pin!(answering);
     loop {
         tokio::select! {
@@ -264,7 +264,7 @@ mod tests {
             sealed: vec![],
             receipt: None,
             accepted: [].into(),
-            testimony: Observation::default(),
+            peer_observations: Observation::default(),
         }))
     }
 
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_outranked_operator_is_refused() {
+    async fn a_superseded_operator_is_refused() {
         let machine = testing::machine();
         let mut ann = open(&machine).await;
         ann.ask(&claim(1, "ann")).await;
@@ -442,12 +442,12 @@ mod tests {
             let (Answer::Recipient(ticket), Call::Ensure(request)) = (ticket, prepare(1)) else {
                 panic!("no ticket");
             };
-            let carried = Carried {
+            let relayed = RelayedRequest {
                 ticket,
                 request: *request,
-                testimony: None,
+                peer_observations: None,
             };
-            run(carried, machine.paths.clone(), &mut drop)
+            run(relayed, machine.paths.clone(), &mut drop)
                 .await
                 .unwrap()
         };
@@ -469,7 +469,7 @@ mod tests {
 
     /// Observations must not become younger during the transfer: a laptop that was suspended sends old ones.
     #[tokio::test]
-    async fn testimony_grows_older_on_its_way() {
+    async fn peer_observations_grow_older_on_their_way() {
         let machine = testing::machine();
         let mut channel = open(&machine).await;
         channel.ask(&claim(1, "ann")).await;
@@ -493,11 +493,11 @@ mod tests {
             address: [10, 0, 0, 1].into(),
         };
         let view = testing::ready_api();
-        let mut testimony = Observation::default();
-        testimony
+        let mut peer_observations = Observation::default();
+        peer_observations
             .api
             .insert(backend.name.clone(), Seen::now(Some(view)));
-        let carried = Carried {
+        let relayed = RelayedRequest {
             ticket,
             request: Request {
                 fence: Fence(1),
@@ -509,11 +509,11 @@ mod tests {
                 sealed: vec![],
                 receipt: None,
                 accepted: [].into(),
-                testimony: Observation::default(),
+                peer_observations: Observation::default(),
             },
-            testimony: Some(testimony),
+            peer_observations: Some(peer_observations),
         };
-        let answer = run(carried, machine.paths.clone(), &mut drop)
+        let answer = run(relayed, machine.paths.clone(), &mut drop)
             .await
             .unwrap();
         let Answer::Refused(refusal) = answer else {

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::durable::{self, FileError};
 
 /// Replaces every server in the text for which `to` returns another value.
-pub(crate) fn led(
+pub(crate) fn with_server(
     text: &str,
     to: impl Fn(&str) -> Option<String>,
 ) -> Result<Zeroizing<String>, KubeconfigError> {
@@ -25,12 +25,12 @@ pub(crate) fn led(
 ///
 /// # Errors
 /// If the file cannot be read or replaced, or is no kubeconfig.
-pub(crate) fn lead(path: &Path, to: impl Fn(&str) -> Option<String>) -> Result<bool, FileError> {
+pub(crate) fn switch(path: &Path, to: impl Fn(&str) -> Option<String>) -> Result<bool, FileError> {
     let Some(text) = durable::read_text(path)? else {
         return Ok(false);
     };
     let text = Zeroizing::new(text);
-    let new = led(&text, to).map_err(|err| FileError::senseless(path, err))?;
+    let new = with_server(&text, to).map_err(|err| FileError::senseless(path, err))?;
     if *new == *text {
         return Ok(false);
     }
@@ -71,19 +71,19 @@ mod tests {
 
     #[test]
     fn only_the_old_server_is_replaced() {
-        let led = |text: &str| led(text, old).unwrap();
-        let new = led(TEXT);
+        let switched = |text: &str| with_server(text, old).unwrap();
+        let new = switched(TEXT);
         assert_eq!(
             *new,
             TEXT.replace("https://10.0.0.1:6443", "https://api:6443")
         );
-        assert_eq!(*led(&new), *new, "twice is once");
+        assert_eq!(*switched(&new), *new, "twice is once");
         let quoted = TEXT.replace(
             "server: https://10.0.0.1:6443",
             "server: 'https://10.0.0.1:6443'",
         );
         assert_eq!(
-            *led(&quoted),
+            *switched(&quoted),
             new.replace("https://api:6443", "'https://api:6443'")
         );
     }
@@ -94,17 +94,17 @@ mod tests {
         machine.write("/etc/kubernetes/admin.conf", TEXT);
         let path = machine.paths.kubernetes("admin.conf");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        assert!(lead(&path, old).unwrap());
-        assert!(!lead(&path, old).unwrap(), "twice is once");
+        assert!(switch(&path, old).unwrap());
+        assert!(!switch(&path, old).unwrap(), "twice is once");
         let meta = fs::metadata(&path).unwrap();
         assert_eq!(meta.mode() & 0o7777, 0o640);
         assert_eq!(
             machine.read("/etc/kubernetes/admin.conf"),
-            *led(TEXT, old).unwrap()
+            *with_server(TEXT, old).unwrap()
         );
         let names: Vec<_> = fs::read_dir(path.parent().unwrap()).unwrap().collect();
         assert_eq!(names.len(), 1, "nothing is left beside it");
-        assert!(!lead(&machine.paths.kubernetes("none.conf"), old).unwrap());
+        assert!(!switch(&machine.paths.kubernetes("none.conf"), old).unwrap());
     }
 
     #[test]
@@ -114,11 +114,11 @@ mod tests {
         std::fs::create_dir_all(machine.paths.at("/root/.kube")).unwrap();
         let link = machine.paths.at("/root/.kube/config");
         std::os::unix::fs::symlink(machine.paths.kubernetes("admin.conf"), &link).unwrap();
-        assert!(lead(&link, old).unwrap());
+        assert!(switch(&link, old).unwrap());
         assert!(link.is_symlink());
         assert_eq!(
             machine.read("/etc/kubernetes/admin.conf"),
-            *led(TEXT, old).unwrap()
+            *with_server(TEXT, old).unwrap()
         );
     }
 }

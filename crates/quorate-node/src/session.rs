@@ -12,7 +12,7 @@ use quorate_plan::{
     spec::EtcdDevice,
     state,
     state::Difference,
-    wire::{Answer, Call, Carried, Outcome},
+    wire::{Answer, Call, Outcome, RelayedRequest},
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ use crate::{
     ensure::{Progress, Work, act},
     error::ActionError,
     facts,
-    fence::{FenceError, Fences, Held},
+    fence::{FenceError, Fences, SessionLock},
     give::give,
     kubeadm::Private,
     paths::Paths,
@@ -36,14 +36,14 @@ pub(crate) struct Session {
     paths: Paths,
     binary: String,
     identity: OnceLock<Identity>,
-    heard: facts::Heard,
+    session_cache: facts::SessionCache,
     held: Mutex<Holding>,
 }
 
 /// Whether this session serves the current operator.
 enum Holding {
     Not,
-    Held(Held),
+    SessionLock(SessionLock),
     /// The connection is closed: a running action has no operator any more.
     Over,
 }
@@ -68,7 +68,7 @@ impl Session {
             binary: binary::own_hash(&paths)?,
             paths,
             identity: OnceLock::new(),
-            heard: facts::Heard::default(),
+            session_cache: facts::SessionCache::default(),
             held: Mutex::new(Holding::Not),
         })
     }
@@ -87,8 +87,12 @@ impl Session {
     pub(crate) async fn answer(&self, call: Call, progress: &Progress) -> Answer {
         let result = match call {
             Call::Report(look) => {
-                let looking =
-                    facts::report_for_planning(&self.paths, &look, &self.binary, &self.heard);
+                let looking = facts::report_for_planning(
+                    &self.paths,
+                    &look,
+                    &self.binary,
+                    &self.session_cache,
+                );
                 Ok(Answer::Report(Box::new(Box::pin(looking).await)))
             }
             Call::Claim(claim) => self.claim(*claim),
@@ -112,14 +116,14 @@ impl Session {
     }
 
     /// Handles a request that another program relayed.
-    pub(crate) async fn carried(&self, carried: Carried, progress: &Progress) -> Answer {
-        let Carried {
+    pub(crate) async fn relayed(&self, relayed: RelayedRequest, progress: &Progress) -> Answer {
+        let RelayedRequest {
             ticket,
             mut request,
-            testimony,
-        } = carried;
-        if let Some(testimony) = testimony {
-            request.testimony = testimony;
+            peer_observations,
+        } = relayed;
+        if let Some(peer_observations) = peer_observations {
+            request.peer_observations = peer_observations;
         }
         let ticket = match ticket::take(&self.paths, &ticket) {
             Ok(ticket) => ticket,
@@ -129,7 +133,7 @@ impl Session {
                 };
             }
         };
-        request.testimony.grow_older(ticket.age);
+        request.peer_observations.grow_older(ticket.age);
         // A session for a single request has no identity yet, and uses that of the ticket. Otherwise, the session has already issued a recipient, and
         // keeps its identity.
         let _kept = self.identity.set(ticket.identity);
@@ -144,12 +148,12 @@ impl Session {
         let mark = facts::mark(&self.paths)?;
         let mut held = self.held.lock().expect("the mutex is not poisoned");
         let own = match &*held {
-            Holding::Held(held) => Some(held),
+            Holding::SessionLock(held) => Some(held),
             Holding::Not | Holding::Over => None,
         };
         let (fencing, taken) = Fences::new(&self.paths).claim(claim, own, mark.as_ref())?;
         if !matches!(*held, Holding::Over) {
-            *held = Holding::Held(taken);
+            *held = Holding::SessionLock(taken);
         }
         Ok(Answer::Claimed(Box::new(fencing)))
     }
@@ -187,7 +191,7 @@ impl Session {
         };
         let mut held = self.held.lock().expect("the mutex is not poisoned");
         if matches!(*held, Holding::Not) {
-            *held = Holding::Held(fences.hold(fence)?);
+            *held = Holding::SessionLock(fences.hold(fence)?);
         }
         Ok((fencing, claim))
     }
@@ -258,9 +262,15 @@ impl Session {
             etcd_device: etcd_device(&request.ensure, &claim.intent.spec, &node),
             conversion,
         };
-        let report = Box::pin(facts::report(&self.paths, &look, &self.binary, &self.heard)).await;
+        let report = Box::pin(facts::report(
+            &self.paths,
+            &look,
+            &self.binary,
+            &self.session_cache,
+        ))
+        .await;
         check_host(&request.ensure, &node, &report)?;
-        let mut seen = request.testimony.clone();
+        let mut seen = request.peer_observations.clone();
         seen.record(&node, Seen::now(report.clone()));
         let receipt = request.receipt.clone();
         let admitted = admit(request, &fencing, &seen)?;
@@ -288,7 +298,13 @@ impl Session {
             patience,
         };
         Box::pin(act(&mut work, admitted)).await?;
-        let report = Box::pin(facts::report(&self.paths, &look, &self.binary, &self.heard)).await;
+        let report = Box::pin(facts::report(
+            &self.paths,
+            &look,
+            &self.binary,
+            &self.session_cache,
+        ))
+        .await;
         Ok(Outcome { changed, report })
     }
 
@@ -363,7 +379,8 @@ mod tests {
             conversion: None,
         };
         let (own, other): (NodeName, NodeName) = ("cp-1".parse().unwrap(), "cp-2".parse().unwrap());
-        let report = facts::report(&machine.paths, &look, "00", &facts::Heard::default()).await;
+        let report =
+            facts::report(&machine.paths, &look, "00", &facts::SessionCache::default()).await;
         let serving = |name: &NodeName, address: [u8; 4]| {
             HostState::Serving(state::Serving {
                 node: Peer {

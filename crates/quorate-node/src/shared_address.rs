@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use quorate_plan::{
     Missing, NodeName, Seen,
     observation::{Share, Sharing, Unit},
-    ports::BALANCER_ON_MASTER,
+    ports::BALANCER_ON_CONTROL_PLANE,
 };
 use serde::{Deserialize, Serialize};
 
@@ -181,7 +181,7 @@ fn check() -> String {
     format!(
         "#!/bin/bash\n\
          # Written by Quorate; changes are overwritten. Whether the balancer on this host leads on.\n\
-         exec 2>/dev/null 3<>/dev/tcp/127.0.0.1/{BALANCER_ON_MASTER} || exit 1\n\
+         exec 2>/dev/null 3<>/dev/tcp/127.0.0.1/{BALANCER_ON_CONTROL_PLANE} || exit 1\n\
          read -r -t 0.5 -N 1 -u 3\n\
          [ $? -gt 128 ]\n"
     )
@@ -191,7 +191,7 @@ fn check() -> String {
 /// it.
 fn rules(note: &Note) -> String {
     let rule = format!(
-        "ip daddr {} fib daddr type local tcp dport {} redirect to :{BALANCER_ON_MASTER}",
+        "ip daddr {} fib daddr type local tcp dport {} redirect to :{BALANCER_ON_CONTROL_PLANE}",
         note.address, note.port
     );
     format!(

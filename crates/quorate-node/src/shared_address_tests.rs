@@ -73,7 +73,7 @@ fn the_check_asks_for_a_connection_that_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let run = |port: u16| {
         let file = folder.path().join("check");
-        let own = format!("127.0.0.1/{BALANCER_ON_MASTER}");
+        let own = format!("127.0.0.1/{BALANCER_ON_CONTROL_PLANE}");
         let text = check().replace(&own, &format!("127.0.0.1/{port}"));
         assert_ne!(text, check());
         fs::write(&file, text).unwrap();
@@ -135,12 +135,12 @@ fn keepalived_runs_by_its_units_account() {
         state: "active/running".into(),
     };
     let units = Seen::now([("quorate-keepalived".to_owned(), unit)].into());
-    let unseen = Seen::Unknown(Missing::not_looked("units"));
+    let unknown = Seen::Unknown(Missing::not_looked("units"));
     let with = |share, units: &_| with_unit(sharing(share), units);
     let seen = with(Some(share.clone()), &units);
     assert!(seen.get().unwrap().share.as_ref().unwrap().active);
-    assert!(with(Some(share), &unseen).get().is_err());
-    assert!(with(None, &unseen).get().is_ok());
+    assert!(with(Some(share), &unknown).get().is_err());
+    assert!(with(None, &unknown).get().is_ok());
 }
 
 #[test]

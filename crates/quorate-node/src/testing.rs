@@ -124,7 +124,7 @@ pub(crate) fn intent() -> Intent {
         binary: "1".repeat(64),
         goal: Goal::Converge,
         accepted: [].into(),
-        retired: [].into(),
+        removed_from_spec: [].into(),
         own_recipients: Vec::new(),
         whole: None,
     }

@@ -34,7 +34,8 @@ pub struct Request {
     /// Risks that an operator accepted by name.
     pub accepted: BTreeSet<Acceptance>,
     /// What the operator's machine observed of other hosts, which this host cannot observe itself.
-    pub testimony: Observation,
+    #[serde(rename = "testimony")]
+    pub peer_observations: Observation,
 }
 
 /// An armored age file, encrypted for one host's ephemeral recipient. No machine in between can read it.
@@ -60,7 +61,7 @@ pub struct Admitted {
     pub permit: Option<Permit>,
 }
 
-/// Admits a request or refuses it. `fencing` is this host's own state; `seen` is the request's testimony combined with a new observation by this
+/// Admits a request or refuses it. `fencing` is this host's own state; `seen` is the request's observations combined with a new observation by this
 /// host.
 ///
 /// # Errors
@@ -88,8 +89,8 @@ pub fn admit(request: Request, fencing: &Fencing, seen: &Observation) -> Result<
             });
         }
     };
-    if let HostState::Voter(state::Voter { joiner }) = &request.ensure {
-        promotable(seen, joiner)?;
+    if let HostState::Voter(state::Voter { joining_node }) = &request.ensure {
+        promotable(seen, joining_node)?;
     }
     if let HostState::Reset(state::Reset { node }) = &request.ensure {
         resettable(seen, node)?;
@@ -97,8 +98,8 @@ pub fn admit(request: Request, fencing: &Fencing, seen: &Observation) -> Result<
     if let HostState::EtcdVolume(state::EtcdVolume { node, .. }) = &request.ensure {
         volume_of_nobody(seen, node)?;
     }
-    if let HostState::BootstrapArchived(state::BootstrapArchived { founding }) = &request.ensure {
-        restartable(seen, &founding.nodes)?;
+    if let HostState::BootstrapArchived(state::BootstrapArchived { bootstrap }) = &request.ensure {
+        restartable(seen, &bootstrap.nodes)?;
     }
     if let HostState::Backend(state::Backend { backend, .. }) = &request.ensure {
         serves(seen, backend)?;

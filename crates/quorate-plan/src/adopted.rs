@@ -101,7 +101,7 @@ pub struct Obstacle {
     /// What the operator can do about it.
     pub way: String,
     /// Whether an operator can remove this obstacle and then convert the cluster.
-    pub mendable: bool,
+    pub fixable: bool,
 }
 
 impl Adopted {
@@ -163,12 +163,12 @@ impl Adopted {
     pub fn obstacles(&self) -> BTreeSet<Obstacle> {
         let fields = self.fields();
         let mut found = BTreeSet::new();
-        let mut note = |field: &str, seen: String, way: &str, mendable| {
+        let mut note = |field: &str, seen: String, way: &str, fixable| {
             found.insert(Obstacle {
                 field: field.into(),
                 seen,
                 way: way.into(),
-                mendable,
+                fixable,
             });
         };
         if self.external_etcd() {
@@ -204,14 +204,14 @@ impl Adopted {
         found
     }
 
-    /// Arguments that contain another address of the node than `master`, the one by which the cluster knows it. Quorate cannot know which address of
+    /// Arguments that contain another address of the node than `control_plane_node`, the one by which the cluster knows it. Quorate cannot know which address of
     /// a new node belongs there.
-    pub fn other_addresses(&self, master: IpAddr) -> BTreeSet<Obstacle> {
+    pub fn other_addresses(&self, control_plane_node: IpAddr) -> BTreeSet<Obstacle> {
         let mut found = BTreeSet::new();
         for (path, pod) in COMPONENTS {
             for (name, value) in self.extra_arguments(path) {
                 let mut hosts = inheritance::hosts_in(&value);
-                hosts.retain(|host| IpAddr::V4(*host) != master);
+                hosts.retain(|host| IpAddr::V4(*host) != control_plane_node);
                 if inheritance::origin(pod, &name) != Some(Origin::Address) || hosts.is_empty() {
                     continue;
                 }
@@ -225,10 +225,10 @@ impl Adopted {
                     field: format!("{path}.extraArgs: {name}"),
                     seen: value,
                     way: format!(
-                        "new control-plane nodes do not have {}: in the ConfigMap kube-system/kubeadm-config replace it with {master}, so that each node gets its own address{everywhere}; the manifest of the existing node may keep it",
+                        "new control-plane nodes do not have {}: in the ConfigMap kube-system/kubeadm-config replace it with {control_plane_node}, so that each node gets its own address{everywhere}; the manifest of the existing node may keep it",
                         other.join(", ")
                     ),
-                    mendable: true,
+                    fixable: true,
                 });
             }
         }
@@ -490,7 +490,7 @@ networking:
         let both = OLD.replace("10.244.0.0/16", "10.244.0.0/16,fd00:10::/64");
         let found = Adopted::read(&both, None).unwrap().obstacles();
         assert_eq!(found.first().unwrap().field, "networking.podSubnet");
-        assert!(!found.first().unwrap().mendable);
+        assert!(!found.first().unwrap().fixable);
     }
 
     fn rendered(text: &str, own: &str) -> Value {
@@ -501,7 +501,7 @@ networking:
     }
 
     #[test]
-    fn a_new_master_is_told_its_own_address() {
+    fn a_new_control_plane_node_is_told_its_own_address() {
         let text = OLD.replace(
             "    dataDir: /var/lib/etcd\n",
             "    extraArgs:
@@ -528,7 +528,8 @@ networking:
         );
         let adopted = Adopted::read(&text, None).unwrap();
         assert!(adopted.obstacles().is_empty());
-        let of = |master: &str| adopted.other_addresses(master.parse().unwrap());
+        let of =
+            |control_plane_node: &str| adopted.other_addresses(control_plane_node.parse().unwrap());
         assert!(of("10.0.0.11").is_empty());
         // An address in a second network. The address of a new node there is unknown.
         let fields: Vec<String> = of("192.0.2.11").into_iter().map(|one| one.field).collect();

@@ -58,7 +58,8 @@ pub struct Assessment {
     /// Differences from the file.
     pub problems: Vec<Problem>,
     /// Facts that could not be observed, and why.
-    pub unseen: Vec<Missing>,
+    #[serde(rename = "unseen")]
+    pub unknown: Vec<Missing>,
     /// The certificate that expires first.
     pub nearest_expiry: Option<Expiry>,
 }
@@ -76,7 +77,8 @@ pub enum Health {
     /// There is no cluster yet.
     Absent,
     /// The state is unknown.
-    Unseen,
+    #[serde(rename = "unseen")]
+    Unknown,
 }
 
 /// A difference from the file.
@@ -116,7 +118,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
         intent,
         seen,
         problems: Vec::new(),
-        unseen: Vec::new(),
+        unknown: Vec::new(),
     };
     let absent = judge.absent();
     let quorum = Quorum::of(seen);
@@ -135,7 +137,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
         match seen.api() {
             Ok(Some(api)) => judge.cluster(api),
             Ok(None) => judge.problem("cluster", "expected an API, seen none".into()),
-            Err(missing) => judge.unseen.push(missing),
+            Err(missing) => judge.unknown.push(missing),
         }
     }
     let nearest_expiry = judge.expiry();
@@ -144,12 +146,12 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
     }
     let Judge {
         problems,
-        mut unseen,
+        mut unknown,
         ..
     } = judge;
     // Several checks may need the same missing fact. It is listed once.
     let mut told = BTreeSet::new();
-    unseen.retain(|missing| told.insert(missing.clone()));
+    unknown.retain(|missing| told.insert(missing.clone()));
     let quorum_lost = match &quorum {
         Err(_) => seen
             .etcd
@@ -163,8 +165,8 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
     } else if quorum_lost {
         Health::QuorumLost
     } else if quorum.is_err() || seen.api().is_err() {
-        Health::Unseen
-    } else if problems.is_empty() && unseen.is_empty() {
+        Health::Unknown
+    } else if problems.is_empty() && unknown.is_empty() {
         Health::Healthy
     } else {
         Health::Degraded
@@ -185,7 +187,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
         shared_address: sharing::held(intent, seen),
         undeclared_endpoint: crate::bypass::undeclared(intent, seen),
         problems,
-        unseen,
+        unknown,
         nearest_expiry,
     }
 }
@@ -205,7 +207,7 @@ struct Judge<'a> {
     intent: &'a Intent,
     seen: &'a Observation,
     problems: Vec<Problem>,
-    unseen: Vec<Missing>,
+    unknown: Vec<Missing>,
 }
 
 impl Judge<'_> {
@@ -237,7 +239,7 @@ impl Judge<'_> {
             let facts = match self.seen.host(node) {
                 Ok(facts) => facts,
                 Err(missing) => {
-                    self.unseen.push(missing);
+                    self.unknown.push(missing);
                     continue;
                 }
             };
@@ -256,7 +258,7 @@ impl Judge<'_> {
         let quorum = match quorum {
             Ok(Some(quorum)) => quorum,
             Ok(None) => return self.problem("etcd", "expected to run, seen nowhere".into()),
-            Err(missing) => return self.unseen.push(missing.clone()),
+            Err(missing) => return self.unknown.push(missing.clone()),
         };
         for (node, machine) in &self.intent.spec.control_plane {
             let url = format!("https://{}:2380", machine.address);
@@ -337,7 +339,7 @@ impl Judge<'_> {
                     );
                 }
                 Ok(None) => self.problem(node, "expected an apiserver, seen no manifest".into()),
-                Err(missing) => self.unseen.push(missing),
+                Err(missing) => self.unknown.push(missing),
             }
         }
     }
@@ -358,13 +360,14 @@ impl Judge<'_> {
                         format!("target {instance}: expected {expected}, seen {target}"),
                     );
                 }
-                (Err(missing), _) => self.unseen.push(missing),
+                (Err(missing), _) => self.unknown.push(missing),
             }
         }
     }
 
     fn balancers(&mut self) {
-        let masters: BTreeSet<&NodeName> = self.intent.spec.control_plane.keys().collect();
+        let control_plane_nodes: BTreeSet<&NodeName> =
+            self.intent.spec.control_plane.keys().collect();
         for (node, _) in self.intent.spec.balancers() {
             let balancer = match self.seen.host(node).and_then(|facts| facts.balancer.get()) {
                 Ok(Some(balancer)) => balancer.clone(),
@@ -378,23 +381,23 @@ impl Judge<'_> {
             if !balancer.active {
                 self.problem(node, "load balancer: expected to run, seen stopped".into());
             }
-            for master in &masters {
-                if !balancer.backends.contains_key(*master) {
+            for control_plane_node in &control_plane_nodes {
+                if !balancer.backends.contains_key(*control_plane_node) {
                     self.problem(
                         node,
-                        format!("load balancer: expected backend {master}, seen none"),
+                        format!("load balancer: expected backend {control_plane_node}, seen none"),
                     );
-                } else if !balancer.up.contains(*master) {
+                } else if !balancer.up.contains(*control_plane_node) {
                     self.problem(
                         node,
-                        format!("load balancer: backend {master} gets no connections"),
+                        format!("load balancer: backend {control_plane_node} gets no connections"),
                     );
                 }
             }
             for other in balancer
                 .backends
                 .keys()
-                .filter(|name| !masters.contains(name))
+                .filter(|name| !control_plane_nodes.contains(name))
             {
                 self.problem(
                     node,
@@ -437,7 +440,7 @@ impl Judge<'_> {
                     self.problem(other, "the cluster file does not name this node".into());
                 }
             }
-            Err(missing) => self.unseen.push(missing),
+            Err(missing) => self.unknown.push(missing),
         }
         self.left_over(api);
         match api.endpoints.get() {
@@ -458,7 +461,7 @@ impl Judge<'_> {
                     );
                 }
             }
-            Err(missing) => self.unseen.push(missing),
+            Err(missing) => self.unknown.push(missing),
         }
         match api.workloads.get() {
             Ok(workloads) => {
@@ -474,7 +477,7 @@ impl Judge<'_> {
                     }
                 }
             }
-            Err(missing) => self.unseen.push(missing),
+            Err(missing) => self.unknown.push(missing),
         }
         if networked {
             self.dns(api);
@@ -495,12 +498,12 @@ impl Judge<'_> {
                     "cluster DNS: `kubernetes.default` has no address".into(),
                 ),
                 Ok(Some(_)) => {}
-                Ok(None) => self.unseen.push(Missing::not_looked(format!(
+                Ok(None) => self.unknown.push(Missing::not_looked(format!(
                     "the cluster's DNS from {node}"
                 ))),
                 Err(missing) => {
                     if self.seen.host(node).is_ok() {
-                        self.unseen.push(missing);
+                        self.unknown.push(missing);
                     }
                 }
             }
@@ -521,7 +524,7 @@ impl Judge<'_> {
                 self.problem("cluster", what);
             }
             Ok(None) => {}
-            Err(missing) => self.unseen.push(missing),
+            Err(missing) => self.unknown.push(missing),
         }
     }
 
@@ -553,7 +556,7 @@ impl Judge<'_> {
                     self.problem(node, what);
                 }
                 Ok(Some(_) | None) => {}
-                Err(missing) => self.unseen.push(missing),
+                Err(missing) => self.unknown.push(missing),
             }
         }
     }

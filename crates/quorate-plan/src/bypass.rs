@@ -107,8 +107,8 @@ fn resolved<'a>(
     spec: &Spec,
     facts: &'a HostFacts,
 ) -> Option<(BTreeSet<IpAddr>, Option<&'a BTreeSet<HostsLine>>)> {
-    let sight = facts.endpoint.get().ok()?.as_ref()?;
-    let lines = sight.hosts_lines.get().ok();
+    let view = facts.endpoint.get().ok()?.as_ref()?;
+    let lines = view.hosts_lines.get().ok();
     let managed = |names: &BTreeMap<String, IpAddr>| names.contains_key(&spec.endpoint.host);
     // Once Quorate has written its line, the host no longer queries DNS for the name.
     let resolves = if spec.hosts_file && !facts.hosts_file.get().is_ok_and(managed) {
@@ -118,7 +118,7 @@ fn resolved<'a>(
             .map(|line| line.address)
             .collect()
     } else {
-        sight.resolves.clone()
+        view.resolves.clone()
     };
     Some((resolves, lines))
 }

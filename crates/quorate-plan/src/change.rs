@@ -15,7 +15,8 @@ use crate::{
 #[serde(rename_all = "camelCase")]
 pub enum Change {
     /// A new etcd cluster is bootstrapped on all of these hosts at the same time.
-    Found {
+    #[serde(rename = "found")]
+    Bootstrap {
         /// The initial members.
         nodes: BTreeSet<NodeName>,
     },
@@ -58,7 +59,7 @@ impl Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Found { nodes } => {
+            Self::Bootstrap { nodes } => {
                 write!(f, "bootstrap etcd on ")?;
                 for (i, node) in nodes.iter().enumerate() {
                     write!(f, "{}{node}", if i == 0 { "" } else { ", " })?;

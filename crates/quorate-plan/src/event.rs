@@ -60,7 +60,8 @@ pub enum Event {
         line: String,
     },
     /// A step was executed, and its end state is reached.
-    StepStands {
+    #[serde(rename = "stepStands")]
+    StepSatisfied {
         /// The step.
         step: Box<Step>,
         /// What shows this.
@@ -120,7 +121,8 @@ pub enum Verdict {
         error: String,
     },
     /// It is unknown whether everything is done.
-    Unseen {
+    #[serde(rename = "unseen")]
+    Unknown {
         /// The missing facts.
         missing: Vec<String>,
     },

@@ -26,7 +26,7 @@ pub const HEARTBEAT_AGE_MIN: Duration = Duration::from_secs(20);
 
 /// The time after which every source has noticed that a host is gone. The slowest one is the lease of its kubelet, which may have been renewed
 /// immediately before. If the sources still contradict each other after this time, waiting does not help.
-pub const WITNESSES_MAX: Duration = Duration::from_secs(30);
+pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Describes the rule of the verdict as the reason of a step. The text only has the constants above, never measured values.
 pub(crate) fn verdict_rule(f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -125,7 +125,7 @@ impl Accounts {
 
     /// Whether further checks may lead to a verdict, because not every source can have noticed yet.
     pub fn may_become_a_verdict(&self) -> bool {
-        self.silent < WITNESSES_MAX
+        self.silent < SILENCE_MAX
     }
 }
 
@@ -357,7 +357,7 @@ pub(crate) fn host_account(seen: &Observation, node: &NodeName) -> Account {
 
 /// Only the leader is in contact with all members. If the leader dies, another member takes over within a second.
 fn peers_account(seen: &Observation, quorum: &Quorum, id: MemberId) -> Account {
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let mut unheard = Vec::new();
     for (node, view) in &seen.etcd {
         let Ok(Some(view)) = view.get() else { continue };
@@ -365,12 +365,12 @@ fn peers_account(seen: &Observation, quorum: &Quorum, id: MemberId) -> Account {
             continue;
         }
         match view.active_peers.get() {
-            Ok(peers) if peers.contains(&id) => heard.push(node.as_str()),
+            Ok(peers) if peers.contains(&id) => received.push(node.as_str()),
             Ok(_) => unheard.push(node.as_str()),
             Err(_) => {}
         }
     }
-    match (heard.first(), unheard.first()) {
+    match (received.first(), unheard.first()) {
         (Some(leader), _) => {
             Account::Alive(format!("the etcd leader on {leader} is in contact with it"))
         }

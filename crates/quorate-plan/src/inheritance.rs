@@ -1,6 +1,6 @@
 //! Decides which settings a new control-plane node copies from the existing ones, and which are its own. One table has all rules, [`SETTINGS`].
 //! `adopt` assesses clusters by it, configurations of new nodes are rendered by it ([`crate::adopted`]), and the results are compared by it before
-//! etcd is changed ([`crate::rehearsal`]).
+//! etcd is changed ([`crate::dry_run`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -39,7 +39,8 @@ pub struct Intent {
     /// Machines of former control-plane nodes that are no longer in the file, if the operator's machine still knows how to reach them: from the file
     /// that was applied last, or from the provider's inventory. They are observed too, and reset when they leave the cluster. A machine in the file
     /// is never taken from this list.
-    pub retired: BTreeMap<NodeName, Machine>,
+    #[serde(rename = "retired")]
+    pub removed_from_spec: BTreeMap<NodeName, Machine>,
     /// The age recipients of the operator's own key. Backups use them if neither the cluster file nor the nodes name any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_recipients: Vec<String>,
@@ -55,7 +56,7 @@ impl Intent {
             .machines()
             .map(|(node, machine, role)| (node, machine, Some(role)))
             .chain(
-                self.retired
+                self.removed_from_spec
                     .iter()
                     .filter(|(node, _)| self.spec.machine(node).is_none())
                     .map(|(node, machine)| (node, machine, None)),
@@ -79,7 +80,7 @@ impl Intent {
             binary,
             goal,
             accepted,
-            retired: _,
+            removed_from_spec: _,
             own_recipients: _,
             whole: _,
         } = self;
@@ -101,7 +102,7 @@ impl Intent {
             binary,
             goal,
             accepted,
-            retired,
+            removed_from_spec,
             own_recipients,
             whole: _,
         } = self;
@@ -138,7 +139,7 @@ impl Intent {
             binary: binary.clone(),
             goal: goal.clone(),
             accepted: accepted.clone(),
-            retired: retired.clone(),
+            removed_from_spec: removed_from_spec.clone(),
             own_recipients: own_recipients.clone(),
             whole: Some(self.digest()),
         }
@@ -146,7 +147,9 @@ impl Intent {
 
     /// The machine with that name, in the file or among those that left it.
     pub fn machine(&self, node: &NodeName) -> Option<&Machine> {
-        self.spec.machine(node).or_else(|| self.retired.get(node))
+        self.spec
+            .machine(node)
+            .or_else(|| self.removed_from_spec.get(node))
     }
 }
 
@@ -189,7 +192,7 @@ pub enum Goal {
     /// A cluster that another tool created with one control-plane node gets the endpoint and the control-plane nodes in the file.
     Convert {
         /// Where to pause. `None`: the conversion does not pause.
-        pause_after: Option<Landmark>,
+        pause_after: Option<Checkpoint>,
     },
     /// A conversion is rolled back. This is possible while a single control-plane node votes.
     Unconvert,
@@ -304,7 +307,8 @@ impl fmt::Display for HostCommand {
     Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Landmark {
+#[schemars(rename = "Landmark")]
+pub enum Checkpoint {
     /// All hosts are prepared and the backups are complete. Nothing in the cluster has changed.
     Backup,
     /// The control-plane node serves a certificate with all names.
@@ -319,7 +323,7 @@ pub enum Landmark {
     Kubeconfigs,
 }
 
-impl Landmark {
+impl Checkpoint {
     /// All of them, in the order in which a conversion reaches them.
     pub const ALL: [Self; 6] = [
         Self::Backup,
@@ -343,7 +347,7 @@ impl Landmark {
     }
 }
 
-impl fmt::Display for Landmark {
+impl fmt::Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -354,13 +358,13 @@ impl fmt::Display for Landmark {
 #[error(
     "a conversion does not pause there: expected one of backup, certificate, configuration, cluster-info, kube-proxy, kubeconfigs; after the first join etcd has two voters and no fault tolerance"
 )]
-pub struct LandmarkError;
+pub struct CheckpointError;
 
-impl FromStr for Landmark {
-    type Err = LandmarkError;
-    fn from_str(raw: &str) -> Result<Self, LandmarkError> {
+impl FromStr for Checkpoint {
+    type Err = CheckpointError;
+    fn from_str(raw: &str) -> Result<Self, CheckpointError> {
         let mut all = Self::ALL.into_iter();
-        all.find(|one| one.name() == raw).ok_or(LandmarkError)
+        all.find(|one| one.name() == raw).ok_or(CheckpointError)
     }
 }
 
@@ -378,8 +382,8 @@ impl fmt::Display for Goal {
             Self::Repair => f.write_str("repair"),
             Self::Convert { pause_after: None } => f.write_str("convert"),
             Self::Convert {
-                pause_after: Some(landmark),
-            } => write!(f, "convert --pause-after {landmark}"),
+                pause_after: Some(checkpoint),
+            } => write!(f, "convert --pause-after {checkpoint}"),
             Self::Unconvert => f.write_str("convert --undo"),
             Self::RetireOldAddress { quiet_for_s } => {
                 write!(

@@ -121,12 +121,12 @@ mod tests {
     fn the_way_back_ends_at_the_first_promotion_alone() {
         let learner = |name, last| {
             HostState::Learner(state::Learner {
-                joiner: peer(name, last),
+                joining_node: peer(name, last),
             })
         };
         let voter = |name, last| {
             HostState::Voter(state::Voter {
-                joiner: peer(name, last),
+                joining_node: peer(name, last),
             })
         };
         let server = "https://api.demo.internal:6443".to_owned();
@@ -165,11 +165,11 @@ mod tests {
         let node = peer("w-1", 101);
         let kept = HostState::BackedUp(state::BackedUp {
             node: node.clone(),
-            master: false,
+            control_plane_node: false,
         });
         let led = HostState::KubeconfigsRestored(state::KubeconfigsRestored {
             node,
-            master: false,
+            control_plane_node: false,
         });
         assert_eq!(of(&stage(vec![kept.clone()]), false).interruption, "none");
         let both = of(&stage(vec![led, kept]), false);

@@ -77,7 +77,7 @@ pub struct ClusterSettings {
 pub const PROXY_MODE: &str = "mode: iptables";
 
 impl ClusterSettings {
-    /// The value that a host records as [`crate::observation::Rehearsal::settings`] after it rendered manifests from these settings.
+    /// The value that a host records as [`crate::observation::DryRun::settings`] after it rendered manifests from these settings.
     pub fn digest(&self) -> String {
         crate::digest::digest(self)
     }
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_master_of_somebody_elses_cluster() {
+    fn a_new_control_plane_node_of_an_existing_cluster() {
         let labels = "a=b,c=\"d\"";
         let settings = adopted(
             &[("cloud-provider", "external"), ("node-labels", labels)],

@@ -73,7 +73,7 @@ struct Reader<'a> {
     /// Hosts whose load balancers the plan has stopped so far.
     balance_no_more: BTreeSet<NodeName>,
     /// Hosts whose manifests were rendered for comparison.
-    rehearsed: BTreeSet<NodeName>,
+    rendered: BTreeSet<NodeName>,
     open_learner: Option<NodeName>,
     /// The member that is being removed.
     open_removal: Option<MemberId>,
@@ -105,13 +105,13 @@ impl<'a> Reader<'a> {
             .filter(|(_, member)| !member.learner)
             .all(|(id, _)| answering.contains(id))
             && told.is_none_or(|view| view.alarms.is_empty());
-        let rehearsed = seen.hosts.iter().filter(|(_, facts)| {
+        let rendered = seen.hosts.iter().filter(|(_, facts)| {
             let facts = facts.get().ok();
-            facts.is_some_and(|facts| matches!(facts.rehearsed.get(), Ok(Some(_))))
+            facts.is_some_and(|facts| matches!(facts.rendered.get(), Ok(Some(_))))
         });
         let to_join = plan.steps().filter_map(|step| match &step.ensure {
-            Ensure::Host(HostState::Learner(state::Learner { joiner })) => {
-                Some(joiner.name.clone())
+            Ensure::Host(HostState::Learner(state::Learner { joining_node })) => {
+                Some(joining_node.name.clone())
             }
             _ => None,
         });
@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
             joined: BTreeSet::new(),
             serving: ready_now(seen),
             balance_no_more: BTreeSet::new(),
-            rehearsed: rehearsed.map(|(node, _)| node.clone()).collect(),
+            rendered: rendered.map(|(node, _)| node.clone()).collect(),
             open_learner: None,
             open_removal: None,
             must_follow: None,
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
         if stage.steps.is_empty() {
             self.find("has no step".into());
         }
-        if let Some(Change::Found { nodes }) = &stage.change
+        if let Some(Change::Bootstrap { nodes }) = &stage.change
             && self.members.values().any(|member| {
                 member.started() && !nodes.iter().any(|node| node.as_str() == member.name)
             })
@@ -203,8 +203,8 @@ impl<'a> Reader<'a> {
                 self.find(format!("`{ensure}` is not on a host"));
                 continue;
             };
-            if let Some(handover) = &step.handover
-                && handover.from() == on
+            if let Some(secret_transfer) = &step.secret_transfer
+                && secret_transfer.from() == on
             {
                 self.find(format!("{on} hands something over to itself"));
             }
@@ -229,9 +229,10 @@ impl<'a> Reader<'a> {
                 .get(id)
                 .is_some_and(|member| member.name == next.as_str()),
             (None, _)
-            | (Some(_), Change::Found { .. } | Change::Interrupt { .. } | Change::Restore { .. }) => {
-                false
-            }
+            | (
+                Some(_),
+                Change::Bootstrap { .. } | Change::Interrupt { .. } | Change::Restore { .. },
+            ) => false,
         };
         if !kept {
             self.find(format!("leaves two voters and continues with `{change}`"));
@@ -278,24 +279,28 @@ impl<'a> Reader<'a> {
                 }
             }
             HostState::ManifestsRendered(state::ManifestsRendered { node, .. }) => {
-                self.rehearsed.insert(node.name.clone());
+                self.rendered.insert(node.name.clone());
             }
-            HostState::Learner(state::Learner { joiner }) => self.learner(stage, joiner),
-            HostState::Voter(state::Voter { joiner }) => self.voter(stage, joiner),
-            HostState::EtcdMember(state::EtcdMember { node, founders, .. }) => {
-                match &stage.change {
-                    Some(Change::Found { nodes })
-                        if founders.iter().map(|peer| &peer.name).eq(nodes) => {}
-                    Some(Change::AddVoter { node: joiner })
-                        if founders.is_empty() && *joiner == node.name => {}
-                    _ => self.find(format!(
-                        "etcd of {} outside a change that is about it",
-                        node.name
-                    )),
-                }
+            HostState::Learner(state::Learner { joining_node }) => {
+                self.learner(stage, joining_node)
             }
+            HostState::Voter(state::Voter { joining_node }) => self.voter(stage, joining_node),
+            HostState::EtcdMember(state::EtcdMember {
+                node,
+                initial_members,
+                ..
+            }) => match &stage.change {
+                Some(Change::Bootstrap { nodes })
+                    if initial_members.iter().map(|peer| &peer.name).eq(nodes) => {}
+                Some(Change::AddVoter { node: joining_node })
+                    if initial_members.is_empty() && *joining_node == node.name => {}
+                _ => self.find(format!(
+                    "etcd of {} outside a change that is about it",
+                    node.name
+                )),
+            },
             HostState::Authority(state::Authority { of, .. }) => {
-                if of.is_none() && !matches!(stage.change, Some(Change::Found { .. })) {
+                if of.is_none() && !matches!(stage.change, Some(Change::Bootstrap { .. })) {
                     self.find(format!(
                         "new certificate authorities on {on} outside a bootstrap"
                     ));
@@ -343,7 +348,7 @@ impl<'a> Reader<'a> {
                     self.find(format!("{} is reset on {on}", node.name));
                 }
                 self.serving.remove(on);
-                self.rehearsed.remove(on);
+                self.rendered.remove(on);
                 self.balance_no_more.insert(on.clone());
             }
             // Their effects on the quorum and on traffic do not depend on the steps before or after them.
@@ -450,39 +455,48 @@ impl<'a> Reader<'a> {
     fn components(&mut self, stage: &Stage, on: &NodeName) {
         let interrupted = interrupts(stage, on);
         let votes = self.is_member(on) && self.voters() > 1;
-        if votes && !interrupted && matches!(guard::carries_a_voter(self.seen, on), Ok(true)) {
+        if votes && !interrupted && matches!(guard::hosts_a_voter(self.seen, on), Ok(true)) {
             self.find(format!(
                 "the container runtime of {on}, which votes, restarts without a permit"
             ));
         }
     }
 
-    fn learner(&mut self, stage: &Stage, joiner: &Peer) {
-        if !adds(stage, &joiner.name) {
-            self.find(format!("learner for {} outside its change", joiner.name));
-        }
-        if let Some(other) = self.open_learner.clone() {
-            self.find(format!("learner for {} while {other} is one", joiner.name));
-        }
-        if !self.rehearsed.contains(&joiner.name) {
+    fn learner(&mut self, stage: &Stage, joining_node: &Peer) {
+        if !adds(stage, &joining_node.name) {
             self.find(format!(
-                "learner for {} before it was compared with the control-plane nodes",
-                joiner.name
+                "learner for {} outside its change",
+                joining_node.name
             ));
         }
-        self.open_learner = Some(joiner.name.clone());
+        if let Some(other) = self.open_learner.clone() {
+            self.find(format!(
+                "learner for {} while {other} is one",
+                joining_node.name
+            ));
+        }
+        if !self.rendered.contains(&joining_node.name) {
+            self.find(format!(
+                "learner for {} before it was compared with the control-plane nodes",
+                joining_node.name
+            ));
+        }
+        self.open_learner = Some(joining_node.name.clone());
         self.changes_membership = true;
     }
 
-    fn voter(&mut self, stage: &Stage, joiner: &Peer) {
-        if !adds(stage, &joiner.name) {
-            self.find(format!("promotion of {} outside its change", joiner.name));
+    fn voter(&mut self, stage: &Stage, joining_node: &Peer) {
+        if !adds(stage, &joining_node.name) {
+            self.find(format!(
+                "promotion of {} outside its change",
+                joining_node.name
+            ));
         }
         self.open_learner = None;
         self.changes_membership = true;
-        self.to_join.remove(&joiner.name);
-        self.joined.insert(joiner.name.clone());
-        let url = joiner.peer_url();
+        self.to_join.remove(&joining_node.name);
+        self.joined.insert(joining_node.name.clone());
+        let url = joining_node.peer_url();
         self.members
             .retain(|_, member| !member.peer_urls.contains(&url));
     }
@@ -566,8 +580,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn adds(stage: &Stage, joiner: &NodeName) -> bool {
-    matches!(&stage.change, Some(Change::AddVoter { node }) if node == joiner)
+fn adds(stage: &Stage, joining_node: &NodeName) -> bool {
+    matches!(&stage.change, Some(Change::AddVoter { node }) if node == joining_node)
 }
 
 /// Whether the stage interrupts this host.

@@ -8,7 +8,7 @@ use crate::{
     intent::Intent,
     lint,
     observation::Observation,
-    plan::{Departure, Plan, Planning, Stage, Waiting},
+    plan::{Plan, PlanChange, Planning, Stage, Waiting},
     refusal::Refusal,
     state::Status,
     step::Step,
@@ -30,7 +30,8 @@ pub enum Hold {
     /// A guard refuses.
     Refused(Vec<Refusal>),
     /// The new plan has a step that was not approved.
-    Departed(Departure),
+    #[serde(rename = "departed")]
+    PlanChanged(PlanChange),
     /// Every approved step is reached, but the new plan has more steps.
     More(Plan),
     /// Quorate has to wait for something that it does not do itself.
@@ -70,7 +71,7 @@ impl Decision {
             Ok(Some(next)) => Self::Stage(next.stage.clone()),
             Ok(None) => Self::Done,
             // Only these depend on the approved plan.
-            Err(Hold::Departed(_) | Hold::More(_)) => Self::new(planning, intent, seen),
+            Err(Hold::PlanChanged(_) | Hold::More(_)) => Self::new(planning, intent, seen),
             Err(hold) => Self::Hold(hold.clone()),
         }
     }
@@ -119,12 +120,12 @@ pub fn choose<'a>(
         return Err(Hold::Refused(refused.clone()));
     }
     if let Some(approved) = approved
-        && let Err(departure) = plan.rest_of(approved)
+        && let Err(plan_change) = plan.rest_of(approved)
     {
         return Err(
             match !approved.is_empty() && approved.steps().all(reached) {
                 true => Hold::More(plan.clone()),
-                false => Hold::Departed(departure),
+                false => Hold::PlanChanged(plan_change),
             },
         );
     }

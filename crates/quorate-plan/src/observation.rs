@@ -6,16 +6,16 @@
 //! The facts are plain data. [`crate::state`] decides what is wanted of them.
 
 mod balancer;
+mod bootstrap;
 mod cluster;
 mod conversion;
+mod dry_run;
 mod endpoint;
-mod founding;
 mod infra;
 mod kubelet;
 mod maintenance;
 mod manifest_fault;
 mod old_address;
-mod rehearsal;
 mod restore;
 mod sharing;
 mod static_pods;
@@ -44,19 +44,19 @@ pub use crate::{
     kubeadm_output::{KubeadmConfig, Manifest},
 };
 pub use balancer::Balancer;
+pub use bootstrap::Bootstrap;
 pub use cluster::{ApiView, ClusterDns, EtcdView, Member, Node, Workload, alarm_of};
 pub use conversion::{
-    ApiConversion, Backup, Caller, ConversionLook, HostConversion, KeptObjects, LARGE_PACKETS_LOST,
-    Receipt, Snapshot, Stored,
+    ApiConversion, Backup, ConnectedClient, ConversionLook, HostConversion, LARGE_PACKETS_LOST,
+    OriginalObjects, Receipt, Snapshot, Stored,
 };
-pub use endpoint::{EndpointAnswer, EndpointSight, HostsLine};
-pub use founding::Founding;
+pub use dry_run::DryRun;
+pub use endpoint::{EndpointAnswer, EndpointView, HostsLine};
 pub use infra::{InfraView, MachineKind, Power, Target};
 pub use kubelet::{Arguments, Kubelet};
 pub use maintenance::{Maintenance, UpgradePart, UpgradeRecord};
 pub use manifest_fault::ManifestFault;
 pub use old_address::{OldAddress, OldAddressRule};
-pub use rehearsal::Rehearsal;
 pub use sharing::{Share, Sharing};
 pub use static_pods::StaticPod;
 pub use volume::{EtcdVolume, OwnVolume, VolumeContent, VolumeMark};
@@ -145,25 +145,25 @@ impl Observation {
         }
     }
 
-    /// etcd as `witness` sees it. `None`: that host is known to run none.
+    /// etcd as `observer` sees it. `None`: that host is known to run none.
     ///
     /// # Errors
     /// [`Missing`] if the host was not checked, or its etcd did not respond.
-    pub fn etcd_at(&self, witness: &NodeName) -> Result<Option<&EtcdView>, Missing> {
-        match self.etcd.get(witness) {
+    pub fn etcd_at(&self, observer: &NodeName) -> Result<Option<&EtcdView>, Missing> {
+        match self.etcd.get(observer) {
             Some(seen) => Ok(seen.get()?.as_ref()),
-            None => Err(Missing::not_looked(format!("etcd on {witness}"))),
+            None => Err(Missing::not_looked(format!("etcd on {observer}"))),
         }
     }
 
-    /// The API as the API server on `witness` reports it. `None`: that host is known to run none.
+    /// The API as the API server on `observer` reports it. `None`: that host is known to run none.
     ///
     /// # Errors
     /// [`Missing`] if the host was not checked, or its API server did not respond.
-    pub fn api_at(&self, witness: &NodeName) -> Result<Option<&ApiView>, Missing> {
-        match self.api.get(witness) {
+    pub fn api_at(&self, observer: &NodeName) -> Result<Option<&ApiView>, Missing> {
+        match self.api.get(observer) {
             Some(seen) => Ok(seen.get()?.as_ref()),
-            None => Err(Missing::not_looked(format!("the API on {witness}"))),
+            None => Err(Missing::not_looked(format!("the API on {observer}"))),
         }
     }
 
@@ -325,7 +325,8 @@ pub struct HostFacts {
     #[serde(default = "no_faults")]
     pub manifest_faults: Seen<BTreeMap<String, ManifestFault>>,
     /// The static pod manifests that kubeadm would write for this host, as rendered for the last comparison. `None`: there was none.
-    pub rehearsed: Seen<Option<Rehearsal>>,
+    #[serde(rename = "rehearsed")]
+    pub rendered: Seen<Option<DryRun>>,
     /// Kubeconfigs in `/etc/kubernetes` by file name, with the server that each points to.
     pub kubeconfigs: Seen<BTreeMap<String, String>>,
     /// etcd's data on this host.
@@ -341,11 +342,12 @@ pub struct HostFacts {
     #[serde(default = "not_asked")]
     pub etcd_volume: Seen<Option<EtcdVolume>>,
     /// The bootstrap on this host, in progress or finished. `None`: the host never took part in one.
-    pub founding: Seen<Option<Founding>>,
+    #[serde(rename = "founding")]
+    pub bootstrap: Seen<Option<Bootstrap>>,
     /// The load balancer on this host. `None`: none is configured.
     pub balancer: Seen<Option<Balancer>>,
     /// The endpoint as this host sees it. `None`: this was not requested.
-    pub endpoint: Seen<Option<EndpointSight>>,
+    pub endpoint: Seen<Option<EndpointView>>,
     /// Cluster DNS as this host sees it: the addresses of `kubernetes.default`. `None`: this was not requested.
     pub dns: Seen<Option<BTreeSet<IpAddr>>>,
     /// TCP ports in use, each with the name of the process that listens.
@@ -566,10 +568,10 @@ pub struct Readyz {
 
 impl HostFacts {
     /// The facts about a machine that does not exist yet: it is known to be empty. Its hardware is unknown.
-    pub fn blank(node: &NodeName) -> Self {
-        let unmade = || Missing::not_looked(format!("{node}, which is not made yet"));
+    pub fn empty(node: &NodeName) -> Self {
+        let to_be_removed = || Missing::not_looked(format!("{node}, which is not made yet"));
         Self {
-            machine: Seen::Unknown(unmade()),
+            machine: Seen::Unknown(to_be_removed()),
             booting: Seen::now(false),
             mark: Seen::now(None),
             fencing: Seen::now(Fencing::default()),
@@ -584,13 +586,13 @@ impl HostFacts {
             manifests: Seen::now(BTreeMap::new()),
             static_pods: Seen::now(BTreeMap::new()),
             manifest_faults: no_faults(),
-            rehearsed: Seen::now(None),
+            rendered: Seen::now(None),
             kubeconfigs: Seen::now(BTreeMap::new()),
             etcd_data: Seen::now(EtcdData::default()),
             etcd_free_bytes: Seen::now(None),
             held_mounts: Seen::now(BTreeMap::new()),
             etcd_volume: Seen::now(None),
-            founding: Seen::now(None),
+            bootstrap: Seen::now(None),
             balancer: Seen::now(None),
             endpoint: Seen::now(None),
             dns: Seen::now(None),

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::step::Departure;
+pub use crate::step::PlanChange;
 use crate::{
     change::Change,
     refusal::Refusal,
@@ -83,7 +83,7 @@ impl Plan {
     ///
     /// # Errors
     /// The first step or stage that was not approved.
-    pub fn rest_of(&self, approved: &Plan) -> Result<(), Departure> {
+    pub fn rest_of(&self, approved: &Plan) -> Result<(), PlanChange> {
         let mut left = approved.stages.iter();
         for stage in &self.stages {
             let found = left.by_ref().find(|old| {
@@ -97,7 +97,7 @@ impl Plan {
                     .iter()
                     .find(|step| !approved.steps().any(|old| old == *step))
                     .or(stage.steps.first());
-                return Err(Departure {
+                return Err(PlanChange {
                     stage: stage.title.clone(),
                     step: step.cloned().map(Box::new),
                 });

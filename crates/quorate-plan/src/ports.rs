@@ -8,7 +8,7 @@ use std::fmt;
 use crate::spec::Role;
 
 /// The port of a load balancer on a control-plane node. kube-apiserver uses its own port on every address of the host.
-pub const BALANCER_ON_MASTER: u16 = 7443;
+pub const BALANCER_ON_CONTROL_PLANE: u16 = 7443;
 
 /// A group of machines or clients at one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,7 +16,7 @@ pub enum Party {
     /// The load balancer behind the endpoint's name.
     Balancer,
     /// Control-plane nodes.
-    Master,
+    ControlPlane,
     /// Workers.
     Worker,
     /// Control-plane nodes and workers.
@@ -36,7 +36,7 @@ impl Party {
     pub fn name(self) -> &'static str {
         match self {
             Self::Balancer => "balancer",
-            Self::Master => "master",
+            Self::ControlPlane => "master",
             Self::Worker => "worker",
             Self::Node => "node",
             Self::ApiClients => "api_clients",
@@ -50,7 +50,7 @@ impl Party {
     pub fn includes(self, role: Role) -> bool {
         match self {
             Self::Balancer => role == Role::Balancer,
-            Self::Master => role == Role::ControlPlane,
+            Self::ControlPlane => role == Role::ControlPlane,
             Self::Worker => role == Role::Worker,
             Self::Node => role == Role::ControlPlane || role == Role::Worker,
             Self::ApiClients | Self::Operators | Self::NodePortClients | Self::Anywhere => false,
@@ -202,14 +202,14 @@ macro_rules! loopback {
 openings! {
     "endpoint": Node, ApiClients => Balancer, Tcp 6443..=6443, "the API, at the endpoint's name";
     "endpoint-outside": Node => Anywhere, Tcp 6443..=6443, with Public, "nodes also reach an internet-facing load balancer at its public addresses";
-    "shared-address": Node, ApiClients => Master, Tcp 6443..=6443, with SharedAddress, "the API, at the shared address of the control-plane nodes; the node that holds it redirects to 7443";
-    "shared-address-balancer": Node, ApiClients => Master, Tcp 7443..=7443, with SharedAddress, "the load balancer on a control-plane node, as that node's packet filter sees it";
-    "vrrp": Master => Master, Vrrp 0..=0, with SharedAddress, "keepalived: the node with the shared address announces itself to the other control-plane nodes";
-    "apiserver-balanced": Balancer => Master, Tcp 6443..=6443, by "kube-apiserver", "traffic and health checks of the load balancer";
-    "apiserver": Node => Master, Tcp 6443..=6443, by "kube-apiserver", "pods and hosts that use the service `kubernetes`, whose endpoints are the control-plane nodes; these also check each other's API servers";
-    "etcd-client": Master => Master, Tcp 2379..=2379, by "etcd", "control-plane nodes check each other's etcd members";
-    "etcd-peer": Master => Master, Tcp 2380..=2380, by "etcd", "etcd peer traffic";
-    "kubelet": Master => Node, Tcp 10250..=10250, by "kubelet", "API server to kubelet: logs, exec, metrics";
+    "shared-address": Node, ApiClients => ControlPlane, Tcp 6443..=6443, with SharedAddress, "the API, at the shared address of the control-plane nodes; the node that holds it redirects to 7443";
+    "shared-address-balancer": Node, ApiClients => ControlPlane, Tcp 7443..=7443, with SharedAddress, "the load balancer on a control-plane node, as that node's packet filter sees it";
+    "vrrp": ControlPlane => ControlPlane, Vrrp 0..=0, with SharedAddress, "keepalived: the node with the shared address announces itself to the other control-plane nodes";
+    "apiserver-balanced": Balancer => ControlPlane, Tcp 6443..=6443, by "kube-apiserver", "traffic and health checks of the load balancer";
+    "apiserver": Node => ControlPlane, Tcp 6443..=6443, by "kube-apiserver", "pods and hosts that use the service `kubernetes`, whose endpoints are the control-plane nodes; these also check each other's API servers";
+    "etcd-client": ControlPlane => ControlPlane, Tcp 2379..=2379, by "etcd", "control-plane nodes check each other's etcd members";
+    "etcd-peer": ControlPlane => ControlPlane, Tcp 2380..=2380, by "etcd", "etcd peer traffic";
+    "kubelet": ControlPlane => Node, Tcp 10250..=10250, by "kubelet", "API server to kubelet: logs, exec, metrics";
     "kubelet-metrics": Worker => Node, Tcp 10250..=10250, with MetricsServer, by "kubelet", "metrics-server, wherever it runs";
     "vxlan": Node => Node, Udp 8472..=8472, with Vxlan, "Flannel; unauthenticated: hosts that can send here can inject pod traffic";
     "bgp": Node => Node, Tcp 179..=179, with Bgp, "a pod network that speaks BGP";
@@ -229,12 +229,12 @@ openings! {
 }
 
 loopback! {
-    "etcd-metrics": Master, Tcp 2381, by "etcd";
+    "etcd-metrics": ControlPlane, Tcp 2381, by "etcd";
     "kubelet-health": Node, Tcp 10248, by "kubelet";
     "kube-proxy-metrics": Node, Tcp 10249;
     "kube-proxy-health": Node, Tcp 10256;
-    "controller-manager": Master, Tcp 10257, by "kube-controller-manager";
-    "scheduler": Master, Tcp 10259, by "kube-scheduler";
+    "controller-manager": ControlPlane, Tcp 10257, by "kube-controller-manager";
+    "scheduler": ControlPlane, Tcp 10259, by "kube-scheduler";
 }
 
 impl Opening {

@@ -47,12 +47,12 @@ impl Quorum {
             }
         }
         // Only the member list of a member with a quorum counts: a partitioned member keeps returning an old one.
-        let witness = views
+        let observer = views
             .iter()
             .copied()
             .filter(|view| view.linearizable)
             .max_by_key(|view| (view.raft_term, view.raft_index));
-        let Some(witness) = witness else {
+        let Some(observer) = observer else {
             return match (views.first(), missing) {
                 (Some(_), _) => Err(Missing::no_answer(
                     "a quorum of etcd",
@@ -67,28 +67,28 @@ impl Quorum {
         };
         if let Some(other) = views
             .iter()
-            .find(|view| view.cluster_id != witness.cluster_id)
+            .find(|view| view.cluster_id != observer.cluster_id)
         {
             return Err(Missing::unreadable(
                 "etcd",
                 format!(
                     "members of two clusters answer: {} and {}",
-                    witness.cluster_id, other.cluster_id
+                    observer.cluster_id, other.cluster_id
                 ),
             ));
         }
-        let alarms = witness.raised();
+        let alarms = observer.raised();
         let alarmed: BTreeSet<_> = alarms.iter().map(|(_, id)| *id).collect();
         let healthy = views
             .iter()
             .filter(|view| {
                 view.leader.is_some()
-                    && view.leader == witness.leader
+                    && view.leader == observer.leader
                     && view.own_errors().next().is_none()
             })
             .map(|view| view.member)
             .filter(|id| {
-                witness
+                observer
                     .members
                     .get(id)
                     .is_some_and(|member| !member.learner && member.started())
@@ -96,11 +96,11 @@ impl Quorum {
             })
             .collect();
         Ok(Some(Self {
-            cluster_id: witness.cluster_id.clone(),
-            members: witness.members.clone(),
+            cluster_id: observer.cluster_id.clone(),
+            members: observer.members.clone(),
             healthy,
             alarms,
-            leader: witness.leader,
+            leader: observer.leader,
         }))
     }
 

@@ -15,12 +15,12 @@ pub use crate::refusal_code::RefusalCode;
 use crate::{
     Acceptance, MemberId, NodeName,
     bypass::Bypass,
+    dry_run::ManifestDifference,
     health::Accounts,
     intent::Fence,
-    observation::{Caller, Stored},
-    rehearsal::ManifestDifference,
+    observation::{ConnectedClient, Stored},
     seen::Missing,
-    step::Departure,
+    step::PlanChange,
     version::Version,
 };
 use text::{REPAIR, clients, joined, lines, list, whose_alarm};

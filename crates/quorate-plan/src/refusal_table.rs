@@ -278,8 +278,9 @@ macro_rules! refusal_table {
     /// The plan changed after it was approved.
     PlanChanged = "plan-departed" as "plan-changed" {
         /// The first difference from the approved plan.
-        departure: Box<Departure>,
-    } => "the plan is not the one that was approved: {departure}";
+        #[serde(rename = "departure")]
+        plan_change: Box<PlanChange>,
+    } => "the plan is not the one that was approved: {plan_change}";
 
     /// The plan breaks a rule that holds for every plan. This is always a bug in Quorate, never a mistake of the operator.
     UnsoundPlan = "unsound-plan" {
@@ -450,7 +451,8 @@ macro_rules! refusal_table {
         /// What to do about it.
         way: String,
         /// The cluster can be converted after this is fixed.
-        mendable: bool,
+        #[serde(rename = "mendable")]
+        fixable: bool,
     } => "{what}: {seen}; {way}";
 
     /// Clients still use the old address of the control-plane node, although they could use the endpoint.
@@ -458,11 +460,12 @@ macro_rules! refusal_table {
         /// The host that observed them.
         node: NodeName,
         /// The clients.
-        callers: BTreeSet<Caller>,
+        #[serde(rename = "callers")]
+        connected_clients: BTreeSet<ConnectedClient>,
         /// The endpoint's name, if it resolves to the old address. Then it is unknown which of the two a client uses.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         name: Option<String>,
-    } => "seen on {node}: {}", clients(callers, name.as_deref());
+    } => "seen on {node}: {}", clients(connected_clients, name.as_deref());
 
     /// Objects in the cluster still contain the old address, which stops responding as soon as the first control-plane node is lost.
     OldAddressStored = "old-address-stored", accepted {

@@ -1,7 +1,7 @@
 //! A step: an end state on one machine, and why it is needed. Hosts execute their steps in `quorate-node` (`ensure/`), and the provider its own.
 //! Executing a step again changes nothing. [`crate::state`] has all decisions about end states.
 //!
-//! No step contains a secret. Secrets travel as [`crate::Sealed`], and the step's [`Handover`] names them.
+//! No step contains a secret. Secrets travel as [`crate::Sealed`], and the step's [`SecretTransfer`] names them.
 
 mod text;
 
@@ -23,7 +23,8 @@ pub struct Step {
     /// The end state.
     pub ensure: Ensure,
     /// Data that another host has to provide, encrypted.
-    pub handover: Option<Handover>,
+    #[serde(rename = "handover")]
+    pub secret_transfer: Option<SecretTransfer>,
     /// Why it is in the plan.
     pub because: Reason,
 }
@@ -61,7 +62,7 @@ pub enum Ensure {
 /// Data that one host provides to another, encrypted for the receiver. The operator's machine only relays the encrypted data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Handover {
+pub enum SecretTransfer {
     /// The CA set with its private keys, for a control-plane node.
     CaSet {
         /// The host that provides it.
@@ -79,7 +80,7 @@ pub enum Handover {
     },
 }
 
-impl Handover {
+impl SecretTransfer {
     /// The host that provides the data.
     pub fn from(&self) -> &NodeName {
         match self {
@@ -103,9 +104,11 @@ pub enum Reason {
     /// The host's certificates expire soon.
     Expires,
     /// The host is one of those that bootstrap the cluster.
-    Founds,
+    #[serde(rename = "founds")]
+    Bootstraps,
     /// The bootstrap failed before the cluster served any client. It is restarted once.
-    FoundsAgain,
+    #[serde(rename = "foundsAgain")]
+    BootstrapsAgain,
     /// The host joins the control plane.
     Joins,
     /// The host's own `/readyz` is ok, or will be after the steps before.
@@ -166,7 +169,7 @@ impl Step {
         Self {
             on: Place::Host(on.clone()),
             ensure: Ensure::Host(ensure),
-            handover: None,
+            secret_transfer: None,
             because,
         }
     }
@@ -190,14 +193,14 @@ impl Ensure {
 /// The first difference between a new plan and the approved one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Departure {
+pub struct PlanChange {
     /// The title of the stage.
     pub stage: String,
     /// The step that was not approved, or that is out of order.
     pub step: Option<Box<Step>>,
 }
 
-impl fmt::Display for Departure {
+impl fmt::Display for PlanChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.step {
             Some(step) => write!(f, "`{}`: on {}: {}", self.stage, step.on, step.ensure),

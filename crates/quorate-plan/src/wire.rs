@@ -13,7 +13,7 @@ use crate::{
     observation::{Fencing, HostReport, Look},
     refusal::Refusal,
     state::Difference,
-    step::Handover,
+    step::SecretTransfer,
 };
 
 /// Maximum length of a frame in bytes. The observation of a large cluster has a few hundred KiB.
@@ -73,7 +73,7 @@ pub enum Call {
     Release(Fence),
     /// Create an ephemeral recipient, for which other hosts encrypt their data. Ends with [`Answer::Recipient`].
     Recipient,
-    /// Issue a ticket for a request that another tool relays, as a [`Carried`]. The ticket is a recipient that the host keeps for this request. Ends
+    /// Issue a ticket for a request that another tool relays, as a [`RelayedRequest`]. The ticket is a recipient that the host keeps for this request. Ends
     /// with [`Answer::Recipient`].
     Ticket,
     /// Encrypt something for another host. Ends with [`Answer::Sealed`] or [`Answer::Failed`].
@@ -81,7 +81,7 @@ pub enum Call {
         /// The operator's fencing token, because creating a join token changes the cluster.
         fence: Fence,
         /// What to encrypt.
-        what: Handover,
+        what: SecretTransfer,
         /// The recipient.
         to: Recipient,
     },
@@ -127,14 +127,14 @@ pub enum Answer {
 /// A request that another tool relays to its host, such as configuration management. `quorate node run` reads it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Carried {
-    /// The ticket that the host issued before the testimony was collected. The host adds the time since then to all ages.
+pub struct RelayedRequest {
+    /// The ticket that the host issued before the observations were collected. The host adds the time since then to all ages.
     pub ticket: Recipient,
     /// The request.
     pub request: Request,
-    /// The testimony of the request, if several hosts share one and the request itself does not contain it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub testimony: Option<Observation>,
+    /// The observations of the request, if several hosts share them and the request itself does not contain them.
+    #[serde(rename = "testimony", default, skip_serializing_if = "Option::is_none")]
+    pub peer_observations: Option<Observation>,
 }
 
 /// The result of an action.

@@ -6,15 +6,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
     Change, Missing, Observation, Seen,
-    observation::{EtcdData, Founding, HostFacts, Manifest, MemberMark, Pki},
+    observation::{Bootstrap, EtcdData, HostFacts, Manifest, MemberMark, Pki},
     permit,
 };
-use seeing::{blank, id, node, seen};
+use seeing::{empty, id, node, seen};
 
 /// The decision about a bootstrap on a, b and c.
 fn says(seen: &Observation) -> String {
     let nodes = ["a", "b", "c"].map(node).into();
-    match permit(seen, &Change::Found { nodes }, &BTreeSet::new()) {
+    match permit(seen, &Change::Bootstrap { nodes }, &BTreeSet::new()) {
         Ok(_) => "allowed".into(),
         Err(refusal) => format!("{}: {refusal}", refusal.code()),
     }
@@ -23,14 +23,14 @@ fn says(seen: &Observation) -> String {
 /// Three empty hosts. `change` is applied to the facts of b.
 fn with_b(change: impl FnOnce(&mut HostFacts)) -> Observation {
     let mut seen = seen("a. b. c.");
-    let mut facts = blank("b");
+    let mut facts = empty("b");
     change(&mut facts);
     seen.hosts.insert(node("b"), Seen::now(facts));
     seen
 }
 
-fn bootstrap(names: &str, done: bool) -> Seen<Option<Founding>> {
-    Seen::now(Some(Founding {
+fn bootstrap(names: &str, done: bool) -> Seen<Option<Bootstrap>> {
+    Seen::now(Some(Bootstrap {
         nodes: names.split(' ').map(node).collect(),
         done,
         restarts: 0,
@@ -41,12 +41,12 @@ fn bootstrap(names: &str, done: bool) -> Seen<Option<Founding>> {
 fn hosts_must_be_empty() {
     assert_eq!(says(&with_b(|_| {})), "allowed");
     assert_eq!(
-        says(&with_b(|facts| facts.founding = bootstrap("a b c", false))),
+        says(&with_b(|facts| facts.bootstrap = bootstrap("a b c", false))),
         "allowed",
         "its own bootstrap continues"
     );
     let own_with_data = with_b(|facts| {
-        facts.founding = bootstrap("a b c", false);
+        facts.bootstrap = bootstrap("a b c", false);
         facts.etcd_data = Seen::now(EtcdData {
             wal: true,
             marker: None,
@@ -58,11 +58,11 @@ fn hosts_must_be_empty() {
         "its own bootstrap continues"
     );
     assert_eq!(
-        says(&with_b(|facts| facts.founding = bootstrap("a b", false))),
+        says(&with_b(|facts| facts.bootstrap = bootstrap("a b", false))),
         "host-not-empty: b is to bootstrap the cluster, but has a bootstrap on a, b (in progress)"
     );
     assert_eq!(
-        says(&with_b(|facts| facts.founding = bootstrap("a b c", true))),
+        says(&with_b(|facts| facts.bootstrap = bootstrap("a b c", true))),
         "host-not-empty: b is to bootstrap the cluster, but has a bootstrap on a, b, c (finished)"
     );
     let data = |wal, marker| with_b(|facts| facts.etcd_data = Seen::now(EtcdData { wal, marker }));
@@ -123,7 +123,7 @@ fn hosts_must_be_observed() {
     old.hosts.insert(
         node("c"),
         Seen::Known {
-            value: blank("c"),
+            value: empty("c"),
             age: Duration::from_secs(61),
         },
     );

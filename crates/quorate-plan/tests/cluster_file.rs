@@ -88,7 +88,10 @@ fn warned() -> Vec<(String, Code)> {
             LOCAL.replace("api.demo.internal", "10.88.3.201"),
             Code::HostsFileUnused,
         ),
-        (LOCAL.replace("count: 3", "count: 1"), Code::OneMaster),
+        (
+            LOCAL.replace("count: 3", "count: 1"),
+            Code::OneControlPlaneNode,
+        ),
         (zones("a").replace("zone: c", "zone: a"), Code::OneZone),
         (zones("a"), Code::TwoZones),
         (by_records(), Code::DnsOnly),
@@ -424,7 +427,7 @@ fn inventory() -> Inventory {
         name: "prod".into(),
         host: "api.prod.internal".into(),
         port: 6443,
-        masters: vec![
+        control_plane_nodes: vec![
             listed("cp-1", "10.0.0.11", "a"),
             listed("cp-2", "10.0.16.11", "b"),
             listed("cp-3", "10.0.32.11", "c"),
@@ -486,7 +489,7 @@ fn terraform_says_which_hosts_there_are() {
     assert_eq!(own.balancer, BalancerSpec::External);
     assert_eq!(spec.bring_up, BringUp::OneByOne);
     assert!(!spec.hosts_file && !spec.local());
-    let masters: Vec<String> = spec
+    let control_plane_nodes: Vec<String> = spec
         .control_plane
         .iter()
         .map(|(name, machine)| {
@@ -495,7 +498,7 @@ fn terraform_says_which_hosts_there_are() {
         })
         .collect();
     assert_eq!(
-        masters,
+        control_plane_nodes,
         [
             "cp-1 10.0.0.11 a admin",
             "cp-2 10.0.16.11 b admin",
@@ -507,7 +510,7 @@ fn terraform_says_which_hosts_there_are() {
 }
 
 #[test]
-fn a_master_may_have_a_disk_for_etcd() {
+fn a_control_plane_node_may_have_a_disk_for_etcd() {
     let text = SSH.replace(
         "    zone: b\n",
         "    zone: b\n    etcdDevice: /dev/disk/by-id/wwn-0x5000c500a-part1\n",
@@ -524,7 +527,7 @@ fn a_master_may_have_a_disk_for_etcd() {
     assert_eq!(device(&spec, "cp-1"), None);
 
     let mut told = inventory();
-    told.masters[1].etcd_device = Some(EtcdDevice::of_ebs("vol-0123456789abcdef0"));
+    told.control_plane_nodes[1].etcd_device = Some(EtcdDevice::of_ebs("vol-0123456789abcdef0"));
     let (spec, _) = parse_with(TERRAFORM, "cluster.yaml", |_| Some(told)).unwrap();
     let device = device(&spec, "cp-2").unwrap();
     assert_eq!(
@@ -540,13 +543,13 @@ fn a_master_may_have_a_disk_for_etcd() {
 #[test]
 fn what_terraform_says_is_judged_like_a_file() {
     let mut two = inventory();
-    two.masters.pop();
+    two.control_plane_nodes.pop();
     assert_eq!(wrong(TERRAFORM, two), [Code::VoterCount]);
     let mut other = inventory();
     other.name = "test".into();
     assert_eq!(wrong(TERRAFORM, other), [Code::OtherCluster]);
     let mut bad = inventory();
-    bad.masters[0].name = "CP_1".into();
+    bad.control_plane_nodes[0].name = "CP_1".into();
     bad.workers[0].address = "fd00::1".into();
     assert_eq!(wrong(TERRAFORM, bad), [Code::BadName, Code::Ipv6]);
     let twice = format!(

@@ -14,7 +14,7 @@ fn read(text: &str) -> (Spec, Vec<Code>) {
 }
 
 #[test]
-fn masters_may_share_an_address() {
+fn control_plane_nodes_may_share_an_address() {
     let on = |more: &str| {
         let balancer = format!("{{ kind: quorate, on: masters{more} }}");
         format!(

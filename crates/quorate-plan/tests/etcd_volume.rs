@@ -42,12 +42,12 @@ fn the_disk_of_a_member_is_not_taken_over() {
             sealed: Vec::new(),
             receipt: None,
             accepted: BTreeSet::new(),
-            testimony: Observation::default(),
+            peer_observations: Observation::default(),
         }
     };
     let judged = |hosts: &str, content| {
         let mut seen = seen(hosts);
-        let mut facts = HostFacts::blank(&node("d"));
+        let mut facts = HostFacts::empty(&node("d"));
         facts.etcd_volume = volume(content);
         seen.hosts.insert(node("d"), Seen::now(facts));
         asked(take(), &seen)
@@ -65,6 +65,6 @@ fn the_disk_of_a_member_is_not_taken_over() {
         judged("a. b. c.", earlier()),
         "host-not-empty: d is to bootstrap the cluster, but has the etcd disk of an earlier machine, which may contain a member's data"
     );
-    let unseen = asked(take(), &seen("a+ b+ c+"));
-    assert_eq!(unseen, "missing: host d was not checked");
+    let unknown = asked(take(), &seen("a+ b+ c+"));
+    assert_eq!(unknown, "missing: host d was not checked");
 }

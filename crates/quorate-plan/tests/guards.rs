@@ -6,10 +6,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
     Change, Fence, HostState, Missing, Observation, Request, Seen, admit,
-    observation::{ApiView, EtcdData, Fencing, Founding, MemberMark},
+    observation::{ApiView, Bootstrap, EtcdData, Fencing, MemberMark},
     permit, state,
 };
-use seeing::{blank, id, node, peer, ready_api, seen};
+use seeing::{empty, id, node, peer, ready_api, seen};
 
 fn change(text: &str) -> Change {
     let (verb, names) = text.split_once(' ').expect("a verb and names");
@@ -23,7 +23,7 @@ fn change(text: &str) -> Change {
             Change::RemoveMember { id: id(name), next }
         }
         "interrupt" => Change::Interrupt { node: node(names) },
-        "found" => Change::Found {
+        "found" => Change::Bootstrap {
             nodes: names.split(' ').map(node).collect(),
         },
         other => panic!("`{other}` is no change"),
@@ -239,7 +239,7 @@ fn request(ensure: HostState, change: Option<Change>, fence: u64) -> Request {
         sealed: Vec::new(),
         receipt: None,
         accepted: BTreeSet::new(),
-        testimony: Observation::default(),
+        peer_observations: Observation::default(),
     }
 }
 
@@ -265,7 +265,11 @@ fn admits(request: Request, highest: u64, there: &str, expected: &str) {
 #[test]
 fn a_host_admits_by_fence_and_guard() {
     let guarded = || HostState::Guarded(state::Guarded {});
-    let learner = || HostState::Learner(state::Learner { joiner: peer("b") });
+    let learner = || {
+        HostState::Learner(state::Learner {
+            joining_node: peer("b"),
+        })
+    };
     let add = |name: &str| Some(Change::AddVoter { node: node(name) });
 
     admits(request(guarded(), None, 5), 5, "a+", "admitted");
@@ -349,9 +353,9 @@ fn traffic_is_admitted_for_whom_somebody_saw_ready() {
 fn a_change_is_for_the_host_it_names() {
     let add = |name: &str| Some(Change::AddVoter { node: node(name) });
     let found = |names: &str| Some(change(&format!("found {names}")));
-    let authority = |founding: Option<&str>| {
+    let authority = |bootstrap: Option<&str>| {
         HostState::Authority(state::Authority {
-            founding: founding.map(|names| Founding {
+            bootstrap: bootstrap.map(|names| Bootstrap {
                 nodes: names.split(' ').map(node).collect(),
                 done: false,
                 restarts: 0,
@@ -361,15 +365,21 @@ fn a_change_is_for_the_host_it_names() {
     };
     for (ensure, wrong) in [
         (
-            HostState::Learner(state::Learner { joiner: peer("b") }),
+            HostState::Learner(state::Learner {
+                joining_node: peer("b"),
+            }),
             add("c"),
         ),
         (
-            HostState::Voter(state::Voter { joiner: peer("b") }),
+            HostState::Voter(state::Voter {
+                joining_node: peer("b"),
+            }),
             add("c"),
         ),
         (
-            HostState::Voter(state::Voter { joiner: peer("b") }),
+            HostState::Voter(state::Voter {
+                joining_node: peer("b"),
+            }),
             found("b c"),
         ),
         (authority(Some("b c")), None),
@@ -400,7 +410,9 @@ fn a_change_is_for_the_host_it_names() {
 fn a_dead_learner_is_not_promoted() {
     let promote = || {
         request(
-            HostState::Voter(state::Voter { joiner: peer("b") }),
+            HostState::Voter(state::Voter {
+                joining_node: peer("b"),
+            }),
             Some(Change::AddVoter { node: node("b") }),
             5,
         )
@@ -428,14 +440,14 @@ fn a_dead_learner_is_not_promoted() {
 fn begun(there: &[(&str, bool, Option<u32>)]) -> Observation {
     let mut seen = seen("a. b. c.");
     for (name, wal, restarts) in there {
-        let mut facts = blank(name);
+        let mut facts = empty(name);
         facts.etcd_data = Seen::now(EtcdData {
             wal: *wal,
             marker: None,
         });
-        facts.founding = Seen::now(restarts.map(|restarts| Founding {
+        facts.bootstrap = Seen::now(restarts.map(|restarts| Bootstrap {
             restarts,
-            ..Founding::of(["a", "b", "c"].map(node).into())
+            ..Bootstrap::of(["a", "b", "c"].map(node).into())
         }));
         seen.hosts.insert(node(name), Seen::now(facts));
     }
@@ -444,7 +456,7 @@ fn begun(there: &[(&str, bool, Option<u32>)]) -> Observation {
 
 /// A host that was reinstalled does not continue a bootstrap, but the others may.
 #[test]
-fn a_founding_goes_on_without_who_was_made_anew() {
+fn a_bootstrap_goes_on_without_who_was_recreated() {
     let mut late = begun(&[
         ("a", true, Some(0)),
         ("b", true, Some(0)),
@@ -482,19 +494,19 @@ fn a_founding_goes_on_without_who_was_made_anew() {
 
 /// Data is only archived if a minority has some, only once, and only for this bootstrap.
 #[test]
-fn a_founding_is_begun_again_once() {
-    let aside = |names: &str| {
-        let founding = Founding {
+fn a_bootstrap_is_begun_again_once() {
+    let archived = |names: &str| {
+        let bootstrap = Bootstrap {
             restarts: 1,
-            ..Founding::of(names.split(' ').map(node).collect())
+            ..Bootstrap::of(names.split(' ').map(node).collect())
         };
         request(
-            HostState::BootstrapArchived(state::BootstrapArchived { founding }),
+            HostState::BootstrapArchived(state::BootstrapArchived { bootstrap }),
             Some(change("found a b c")),
             5,
         )
     };
-    let judged = |there: &[(&str, bool, Option<u32>)]| asked(aside("a b c"), 5, &begun(there));
+    let judged = |there: &[(&str, bool, Option<u32>)]| asked(archived("a b c"), 5, &begun(there));
     let one = [("a", true, Some(0)), ("b", false, None), ("c", false, None)];
     assert_eq!(judged(&one), "admitted to bootstrap etcd on a, b, c");
     assert_eq!(
@@ -514,7 +526,7 @@ fn a_founding_is_begun_again_once() {
         "bootstrap-failed: the bootstrap on a, b, c failed twice: 2 of 3 nodes have no data of it (b, c)"
     );
     assert_eq!(
-        asked(aside("a b"), 5, &begun(&one)),
+        asked(archived("a b"), 5, &begun(&one)),
         "unpermitted: `data of the failed bootstrap is archived` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it"
     );
     let mut served = begun(&one);
@@ -528,13 +540,13 @@ fn a_founding_is_begun_again_once() {
         });
     }
     assert_eq!(
-        asked(aside("a b c"), 5, &served),
+        asked(archived("a b c"), 5, &served),
         "host-not-empty: a is to bootstrap the cluster, but has the marker of an etcd member, whose cluster may have served"
     );
-    let mut unseen = begun(&one);
-    unseen.hosts.remove(&node("c"));
+    let mut unknown = begun(&one);
+    unknown.hosts.remove(&node("c"));
     assert_eq!(
-        asked(aside("a b c"), 5, &unseen),
+        asked(archived("a b c"), 5, &unknown),
         "missing: host c was not checked"
     );
 }

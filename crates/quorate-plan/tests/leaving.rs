@@ -95,7 +95,7 @@ fn condition(seen: &Observation, name: &str) -> Condition {
 
 /// The verdict depends on the number of checks and on their time span, and each source can prevent it.
 #[test]
-fn a_verdict_takes_three_witnesses() {
+fn a_verdict_takes_three_observers() {
     let dead = |seen: &Observation| match condition(seen, "c") {
         Condition::Dead(_) => true,
         Condition::Doubtful(_) => false,
@@ -124,11 +124,11 @@ fn a_verdict_takes_three_witnesses() {
         assert!(!dead(&seen));
     }
 
-    let mut heard = seen("a+ b+ c-");
-    view(&mut heard, "a").active_peers = Seen::now([id("b"), id("c")].into());
-    assert!(!dead(&heard), "the leader hears of it");
-    view(&mut heard, "a").active_peers = Seen::Unknown(Missing::not_looked("metrics"));
-    assert!(!dead(&heard), "the leader cannot say");
+    let mut received = seen("a+ b+ c-");
+    view(&mut received, "a").active_peers = Seen::now([id("b"), id("c")].into());
+    assert!(!dead(&received), "the leader hears of it");
+    view(&mut received, "a").active_peers = Seen::Unknown(Missing::not_looked("metrics"));
+    assert!(!dead(&received), "the leader cannot say");
 
     let mut renewed = seen("a+ b+ c-");
     lease(&mut renewed, 19);
@@ -230,7 +230,7 @@ fn two_voters_are_no_resting_place() {
             facts.images = Seen::now(BTreeSet::new());
         }),
         ("was not compared with the control-plane nodes", |facts| {
-            facts.rehearsed = Seen::now(None);
+            facts.rendered = Seen::now(None);
         }),
         ("has no certificates", |facts| {
             facts.pki = Seen::now(Default::default());
@@ -369,18 +369,18 @@ fn the_third_voter_waits_for_no_slow_disk() {
     ];
     for (spoil, refused) in cases {
         // The third member counts as such while it is a learner, and after it votes.
-        for joiner in ["c.", "c+learner", "c+"] {
-            let mut there = seen(&format!("a+ b+ {joiner}"));
+        for joining_node in ["c.", "c+learner", "c+"] {
+            let mut there = seen(&format!("a+ b+ {joining_node}"));
             spoil(&mut there);
             let add = Change::AddVoter { node: node("c") };
             let said = says(&there, &add, &[]);
             let told = passed_over(&there, &add);
             match refused {
                 None => {
-                    assert_eq!(said, "allowed", "{joiner}");
-                    assert_eq!(told.len(), 1, "{joiner}: {told:?}");
+                    assert_eq!(said, "allowed", "{joining_node}");
+                    assert_eq!(told.len(), 1, "{joining_node}: {told:?}");
                 }
-                Some(code) => assert!(said.starts_with(code), "{joiner}: {said}"),
+                Some(code) => assert!(said.starts_with(code), "{joining_node}: {said}"),
             }
         }
         // A fourth voter is not urgent.
@@ -440,15 +440,15 @@ fn a_member_goes_only_when_its_host_can_be_reset() {
 }
 
 #[test]
-fn a_joiner_is_compared_before_it_is_added() {
+fn a_joining_node_is_compared_before_it_is_added() {
     let add = Change::AddVoter { node: node("d") };
     let spoil = |change: fn(&mut Manifest)| {
         let mut there = seen("a+ b+ c+ d.");
-        let Seen::Known { value, .. } = &mut facts(&mut there, "d").rehearsed else {
+        let Seen::Known { value, .. } = &mut facts(&mut there, "d").rendered else {
             panic!("it was rehearsed")
         };
-        let rehearsal = value.as_mut().expect("it was rehearsed");
-        change(rehearsal.manifests.get_mut("etcd").expect("it is in it"));
+        let dry_run = value.as_mut().expect("it was rehearsed");
+        change(dry_run.manifests.get_mut("etcd").expect("it is in it"));
         there
     };
     assert_eq!(says(&spoil(|_| {}), &add, &[]), "allowed");
@@ -542,7 +542,7 @@ fn asks(ensure: HostState, change: Option<Change>, there: &Observation) -> Strin
         sealed: Vec::new(),
         receipt: None,
         accepted: BTreeSet::new(),
-        testimony: Observation::default(),
+        peer_observations: Observation::default(),
     };
     match admit(request, &Fencing::default(), there) {
         Ok(admitted) => match admitted.permit {
@@ -594,7 +594,7 @@ fn hosts_admit_leaving_for_the_member_it_is_about() {
         asks(reset("d"), None, &seen("a? b- c- d.")),
         "missing: a quorum of etcd could not be checked: 1 member answers and has no quorum"
     );
-    // Without testimony the host only observes itself, and its own etcd is stopped.
+    // Without observations of its peers the host only observes itself, and its own etcd is stopped.
     let mut alone = seen("d.");
     alone.etcd.insert(node("d"), Seen::now(None));
     assert_eq!(

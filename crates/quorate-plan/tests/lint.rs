@@ -5,10 +5,11 @@ mod seeing;
 use std::collections::BTreeSet;
 
 use quorate_plan::{
-    Change, Ensure, Handover, HostState, InfraState, Observation, Place, Plan, Reason, Stage, Step,
+    Change, Ensure, HostState, InfraState, Observation, Place, Plan, Reason, SecretTransfer, Stage,
+    Step,
     kubeadm::{ClusterSettings, Peer},
     lint::lint,
-    observation::{Cgroup, EndpointName, Founding, MachineKind},
+    observation::{Bootstrap, Cgroup, EndpointName, MachineKind},
     state,
 };
 use seeing::{id, node, peer, seen};
@@ -40,7 +41,7 @@ fn step(on: &str, ensure: HostState) -> Step {
     Step {
         on: Place::Host(node(on)),
         ensure: Ensure::Host(ensure),
-        handover: None,
+        secret_transfer: None,
         because: Reason::Joins,
     }
 }
@@ -57,8 +58,8 @@ fn add(name: &str) -> Option<Change> {
     Some(Change::AddVoter { node: node(name) })
 }
 
-fn found(names: &str) -> Option<Change> {
-    Some(Change::Found {
+fn bootstrap(names: &str) -> Option<Change> {
+    Some(Change::Bootstrap {
         nodes: names.split(' ').map(node).collect(),
     })
 }
@@ -66,12 +67,19 @@ fn found(names: &str) -> Option<Change> {
 fn learner(name: &str) -> Step {
     step(
         "a",
-        HostState::Learner(state::Learner { joiner: peer(name) }),
+        HostState::Learner(state::Learner {
+            joining_node: peer(name),
+        }),
     )
 }
 
 fn voter(name: &str) -> Step {
-    step("a", HostState::Voter(state::Voter { joiner: peer(name) }))
+    step(
+        "a",
+        HostState::Voter(state::Voter {
+            joining_node: peer(name),
+        }),
+    )
 }
 
 fn serving(name: &str) -> Step {
@@ -91,14 +99,14 @@ fn backend(name: &str) -> Step {
     )
 }
 
-fn etcd(name: &str, founders: &str) -> Step {
-    let founders: BTreeSet<Peer> = founders.split_whitespace().map(peer).collect();
+fn etcd(name: &str, initial_members: &str) -> Step {
+    let initial_members: BTreeSet<Peer> = initial_members.split_whitespace().map(peer).collect();
     step(
         name,
         HostState::EtcdMember(state::EtcdMember {
             settings: settings(),
             node: peer(name),
-            founders,
+            initial_members,
         }),
     )
 }
@@ -107,7 +115,7 @@ fn authority(on: &str, of: Option<&str>) -> Step {
     step(
         on,
         HostState::Authority(state::Authority {
-            founding: Some(Founding {
+            bootstrap: Some(Bootstrap {
                 nodes: [node("a"), node("b")].into(),
                 done: false,
                 restarts: 0,
@@ -150,10 +158,10 @@ fn good_plans_pass() {
     check(
         "a. b.",
         [
-            stage(found("a b"), [authority("a", None)]),
-            stage(found("a b"), [authority("b", Some("a"))]),
+            stage(bootstrap("a b"), [authority("a", None)]),
+            stage(bootstrap("a b"), [authority("b", Some("a"))]),
             stage(
-                found("a b"),
+                bootstrap("a b"),
                 [
                     etcd("a", "a b"),
                     etcd("b", "a b"),
@@ -230,7 +238,7 @@ fn changes_outside_their_stage() {
     );
     check(
         "a. b. c.",
-        [stage(found("a b"), [etcd("a", "a b c")])],
+        [stage(bootstrap("a b"), [etcd("a", "a b c")])],
         &["stage 1: etcd of a outside a change that is about it"],
     );
     check(
@@ -241,14 +249,17 @@ fn changes_outside_their_stage() {
 }
 
 #[test]
-fn founding_beside_a_cluster() {
+fn bootstrap_beside_a_cluster() {
     check(
         "a. b. c+",
-        [stage(found("a b"), [etcd("a", "a b"), etcd("b", "a b")])],
+        [stage(
+            bootstrap("a b"),
+            [etcd("a", "a b"), etcd("b", "a b")],
+        )],
         &["stage 1: bootstraps a cluster beside the running one"],
     );
     // The running member belongs to the same bootstrap, which is half done.
-    check("a+ b-", [stage(found("a b"), [etcd("b", "a b")])], &[]);
+    check("a+ b-", [stage(bootstrap("a b"), [etcd("b", "a b")])], &[]);
 }
 
 #[test]
@@ -259,7 +270,7 @@ fn steps_in_impossible_places() {
             node: node("a"),
             address: peer("a").address,
         }),
-        handover: None,
+        secret_transfer: None,
         because: Reason::Wanted,
     };
     check(
@@ -277,12 +288,12 @@ fn steps_in_impossible_places() {
         &["stage 1: `etcd and apiserver serve: own /readyz is ok` is not on a host"],
     );
     let to_itself = Step {
-        handover: Some(Handover::CaSet { from: node("b") }),
+        secret_transfer: Some(SecretTransfer::CaSet { from: node("b") }),
         ..authority("b", Some("a"))
     };
     check(
         "a. b.",
-        [stage(found("a b"), [to_itself])],
+        [stage(bootstrap("a b"), [to_itself])],
         &["stage 1: b hands something over to itself"],
     );
     check("a.", [stage(None, [])], &["stage 1: has no step"]);
@@ -322,7 +333,7 @@ fn gone(on: &str, name: &str) -> Step {
     )
 }
 
-fn node_gone(name: &str) -> Step {
+fn node_deleted(name: &str) -> Step {
     step(
         "b",
         HostState::NodeDeleted(state::NodeDeleted { node: node(name) }),
@@ -338,7 +349,7 @@ fn leaves(name: &str, next: Option<&str>) -> Vec<Stage> {
         stage(remove(name, next), [moved(name)]),
         stage(remove(name, next), [ended(name)]),
         stage(remove(name, next), [gone("b", name)]),
-        stage(None, [node_gone(name)]),
+        stage(None, [node_deleted(name)]),
         stage(None, [reset(name)]),
     ]
 }
@@ -378,11 +389,11 @@ fn good_ways_out_pass() {
 
 /// Like [`joins`], but the host's manifests are compared again.
 fn rejoins(name: &str) -> Vec<Stage> {
-    let rehearsed = HostState::ManifestsRendered(state::ManifestsRendered {
+    let rendered = HostState::ManifestsRendered(state::ManifestsRendered {
         settings: settings(),
         node: peer(name),
     });
-    [vec![stage(None, [step(name, rehearsed)])], joins(name)].concat()
+    [vec![stage(None, [step(name, rendered)])], joins(name)].concat()
 }
 
 #[test]
@@ -473,12 +484,12 @@ fn voters_that_are_left() {
 }
 
 #[test]
-fn joiners_that_were_not_compared() {
+fn joining_nodes_that_were_not_compared() {
     let mut there = seen("a+ c+ b.");
     let Some(quorate_plan::Seen::Known { value, .. }) = there.hosts.get_mut(&node("b")) else {
         panic!("b answers")
     };
-    value.rehearsed = quorate_plan::Seen::now(None);
+    value.rendered = quorate_plan::Seen::now(None);
     let found: Vec<String> = lint(&Plan { stages: joins("b") }, &there)
         .iter()
         .map(ToString::to_string)

@@ -11,7 +11,7 @@ use quorate_plan::{
     spec::Packages,
     state,
 };
-use seeing::{blank, node};
+use seeing::{empty, node};
 
 const VERSION: &str = "1.35.4-1.1";
 
@@ -63,7 +63,7 @@ fn with_kubelet(kubelet: Option<(&str, bool)>) -> Components {
 }
 
 fn differing(wanted: &HostState, components: Option<Components>) -> Vec<String> {
-    let mut facts = blank("a");
+    let mut facts = empty("a");
     facts.components = Seen::now(components);
     let containerd = Unit {
         active: true,

@@ -74,7 +74,7 @@ fn nodes_reach_each_other_but_for_ssh_and_etcd() {
 }
 
 #[test]
-fn etcd_is_open_to_masters_alone_and_loopback_ports_to_no_client_outside() {
+fn etcd_is_open_to_control_plane_nodes_alone_and_loopback_ports_to_no_client_outside() {
     let on = |port: u16| {
         OPENINGS.iter().filter(move |row| {
             row.protocol == Protocol::Tcp && (row.first..=row.last).contains(&port)
@@ -82,7 +82,10 @@ fn etcd_is_open_to_masters_alone_and_loopback_ports_to_no_client_outside() {
     };
     for port in [2379, 2380] {
         for row in on(port) {
-            assert_eq!((row.from, row.to), (&[Party::Master][..], Party::Master));
+            assert_eq!(
+                (row.from, row.to),
+                (&[Party::ControlPlane][..], Party::ControlPlane)
+            );
         }
         assert_eq!(on(port).count(), 1);
     }
@@ -97,7 +100,7 @@ fn etcd_is_open_to_masters_alone_and_loopback_ports_to_no_client_outside() {
 fn from_outside_only_what_the_operator_names() {
     let outside = |party: &Party| match party {
         Party::ApiClients | Party::Operators | Party::NodePortClients | Party::Anywhere => true,
-        Party::Balancer | Party::Master | Party::Worker | Party::Node => false,
+        Party::Balancer | Party::ControlPlane | Party::Worker | Party::Node => false,
     };
     let open: Vec<(&str, Party)> = OPENINGS
         .iter()
@@ -108,8 +111,8 @@ fn from_outside_only_what_the_operator_names() {
         open,
         [
             ("endpoint", Party::Balancer),
-            ("shared-address", Party::Master),
-            ("shared-address-balancer", Party::Master),
+            ("shared-address", Party::ControlPlane),
+            ("shared-address-balancer", Party::ControlPlane),
             ("ssh", Party::Node),
             ("node-ports-tcp", Party::Worker),
             ("node-ports-udp", Party::Worker),

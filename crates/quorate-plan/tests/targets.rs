@@ -45,20 +45,20 @@ fn a_target_comes_for_whom_somebody_saw_ready_and_goes_while_another_is_healthy(
         .into();
         says(&there, &goes)
     };
-    let unseen = || Seen::Unknown(Missing::no_answer("the target group", "no answer"));
+    let unknown = || Seen::Unknown(Missing::no_answer("the target group", "no answer"));
     let now = Seen::<Target>::now;
     assert_eq!(
         among(now(Target::Healthy), now(Target::Absent)),
         "permitted"
     );
-    assert_eq!(among(unseen(), now(Target::Healthy)), "permitted");
+    assert_eq!(among(unknown(), now(Target::Healthy)), "permitted");
     assert_eq!(
         among(now(unhealthy()), now(Target::Draining)),
         "last-target: without b the load balancer has no healthy target: 2 others \
          (a unhealthy (Target.Timeout), c draining)"
     );
     assert_eq!(
-        among(now(unhealthy()), unseen()),
+        among(now(unhealthy()), unknown()),
         "missing: the target group could not be checked: no answer"
     );
     let old = Seen::Known {

@@ -10,7 +10,7 @@ fn main() -> ExitCode {
         eprintln!("expected directories of runs: …/clusters/NAME/runs");
         return ExitCode::from(2);
     }
-    let mut departed = false;
+    let mut diverged = false;
     for directory in directories {
         let told = match follow_runs(&directory, &[]) {
             Ok(told) => told,
@@ -21,10 +21,10 @@ fn main() -> ExitCode {
         };
         for run in &told {
             println!("{run}");
-            departed |= matches!(run.found, Found::Departed(_));
+            diverged |= matches!(run.found, Found::Diverged(_));
         }
     }
-    if departed {
+    if diverged {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS

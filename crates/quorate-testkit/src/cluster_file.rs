@@ -55,7 +55,7 @@ impl Settings {
             let (key, value) = word.split_once('=').expect("key=value");
             let number = || value.parse().expect("a number");
             match (key, value) {
-                ("masters", _) => cluster.masters = number(),
+                ("masters", _) => cluster.control_plane_nodes = number(),
                 ("workers", _) => cluster.workers = number(),
                 ("balancers", "dns") => (cluster.balancers, cluster.dns) = (0, true),
                 ("balancers", "nlb") => (cluster.balancers, cluster.nlb) = (0, true),
@@ -104,7 +104,7 @@ impl Settings {
             true => format!("count: {}", machines.len()),
             false => hosts(machines),
         };
-        let (masters, workers) = (group(&spec.control_plane), group(&spec.workers));
+        let (control_plane_nodes, workers) = (group(&spec.control_plane), group(&spec.workers));
         let balancer = match &spec.balancer {
             BalancerSpec::Quorate { hosts } => group(hosts),
             BalancerSpec::Shared { address } => format!("on: masters, address: {address}"),
@@ -121,7 +121,7 @@ impl Settings {
                 "kind: ssh"
             };
             format!(
-                "controlPlane: {{ bringUp: {bring_up}, {masters} }}\nworkers: {{ {workers} }}\n\
+                "controlPlane: {{ bringUp: {bring_up}, {control_plane_nodes} }}\nworkers: {{ {workers} }}\n\
                  endpoint: {{ host: {}, balancer: {{ {balancer} }} }}\nprovider: {{ {provider} }}\n",
                 self.endpoint
             )
@@ -154,7 +154,7 @@ impl Settings {
             name: spec.name.to_string(),
             host: spec.endpoint.host.clone(),
             port: spec.endpoint.port,
-            masters: listed(&spec.control_plane),
+            control_plane_nodes: listed(&spec.control_plane),
             workers: listed(&spec.workers),
             target_group: TargetGroup {
                 arn: TARGET_GROUP.into(),

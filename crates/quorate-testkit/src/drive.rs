@@ -1,6 +1,6 @@
 //! Executes one operator's run like the command line: observe, plan, lint, run. Start at [`apply`].
 
-use quorate_exec::{StopSignal, World as Seams, consider, run};
+use quorate_exec::{Environment, StopSignal, consider, run};
 use quorate_plan::{Event, Intent, Operator, Plan, Planning, event::Verdict, lint::lint};
 
 use crate::{
@@ -48,7 +48,7 @@ impl Run {
 /// # Panics
 /// If the lint finds a problem in the plan, which is always a bug of the planner.
 pub async fn approve(
-    seams: &Seams<MemoryHosts, MemoryInfra>,
+    seams: &Environment<MemoryHosts, MemoryInfra>,
     intent: &Intent,
 ) -> Result<Plan, Verdict> {
     let (seen, planning) = consider(seams, intent, &mut |_, _| {}).await;
@@ -62,7 +62,7 @@ pub async fn approve(
     }
     if plan.is_empty() && !waiting.is_empty() {
         let missing = waiting.iter().map(ToString::to_string).collect();
-        return Err(Verdict::Unseen { missing });
+        return Err(Verdict::Unknown { missing });
     }
     let findings = lint(&plan, &seen);
     assert!(

@@ -104,7 +104,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         ["freeze", ..] => world.freeze(&host()),
         ["thaw", ..] => world.thaw(&host()),
         ["cut", ..] => world.cut(&host()),
-        ["mend", ..] => world.mend(&host()),
+        ["mend", ..] => world.heal(&host()),
         ["unreach", ..] => world.machine_mut(&host()).unreachable = true,
         ["reinstall", ..] => world.lose_disk(&host()),
         ["lose-etcd-data", ..] => world.lose_etcd_data(&host()),
@@ -192,27 +192,33 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             let by = ready.iter().find(stays).expect("a master that stays");
             world.remove_member(by, member).expect("etcd takes it");
         }
-        ["somebody-elses"] => world.somebody_elses(),
+        ["somebody-elses"] => world.existing_cluster(),
         ["straggler", _, program] => {
             let foreign = &mut world.machine_mut(&host()).disk.foreign;
-            foreign.stragglers.insert((*program).to_owned());
+            foreign.remaining_clients.insert((*program).to_owned());
         }
         ["quiet", _, seconds] => {
             let old = &mut world.machine_mut(&host()).disk.foreign.old_address;
             let old = old.as_mut().expect("a rule for the old address");
             old.over = Duration::from_secs(seconds.parse().expect("a number of seconds"));
-            old.callers.clear();
+            old.connected_clients.clear();
         }
         ["comes-by-old-address", _, from] => {
             let old = &mut world.machine_mut(&host()).disk.foreign.old_address;
             let old = old.as_mut().expect("a rule for the old address");
-            old.callers.insert(from.parse().expect("an address"));
+            old.connected_clients
+                .insert(from.parse().expect("an address"));
         }
         ["flush-rules", ..] => {
             let old = &mut world.machine_mut(&host()).disk.foreign.old_address;
             old.as_mut().expect("a rule for the old address").loaded = false;
         }
-        ["straggler-gone", _] => world.machine_mut(&host()).disk.foreign.stragglers.clear(),
+        ["straggler-gone", _] => world
+            .machine_mut(&host())
+            .disk
+            .foreign
+            .remaining_clients
+            .clear(),
         ["stores", kind, object] => {
             let ready = world.ready();
             let first = ready.first().expect("a master that serves").clone();
@@ -425,7 +431,7 @@ fn volume(world: &World, host: &NodeName) -> String {
         volume.holds,
         mark.map_or("nobody's".into(), ToString::to_string),
         data.map_or("no", |_| "a"),
-        volume.aside.len()
+        volume.archived.len()
     )
 }
 
@@ -455,7 +461,7 @@ async fn ask(shared: &Shared, intent: &Intent, on: NodeName, what: &[&str]) -> S
     };
     let fence = Fence(world.machine(&on).disk.fence.0 + 1);
     let (seams, handle) = shared.operator(operator.clone(), Script::none());
-    let testimony = observe(&seams, &intent).await;
+    let peer_observations = observe(&seams, &intent).await;
     let claim = Claim {
         fence,
         operator,
@@ -471,7 +477,7 @@ async fn ask(shared: &Shared, intent: &Intent, on: NodeName, what: &[&str]) -> S
         sealed: Vec::new(),
         receipt: None,
         accepted: BTreeSet::new(),
-        testimony,
+        peer_observations,
     };
     let answer = seams.hosts.ensure(&on, request, &mut |_| {}).await;
     let released = seams.hosts.release(&on, fence).await;

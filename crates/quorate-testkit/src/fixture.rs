@@ -25,7 +25,7 @@ pub const TARGET_GROUP: &str =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cluster {
     /// Number of control-plane nodes, `cp-1` and so on.
-    pub masters: u8,
+    pub control_plane_nodes: u8,
     /// Number of workers, `w-1` and so on.
     pub workers: u8,
     /// Number of load balancer hosts, `lb-1` and so on. Zero: the user has an external load balancer.
@@ -54,7 +54,7 @@ impl Default for Cluster {
     /// Three control-plane nodes that bootstrap in parallel, one load balancer and no worker, on local hosts.
     fn default() -> Self {
         Self {
-            masters: 3,
+            control_plane_nodes: 3,
             workers: 0,
             balancers: 1,
             shared: false,
@@ -107,8 +107,8 @@ fn numbered(
 }
 
 impl Cluster {
-    fn master_numbers(&self) -> BTreeSet<u8> {
-        let mut numbers: BTreeSet<u8> = (1..=self.masters).collect();
+    fn control_plane_node_numbers(&self) -> BTreeSet<u8> {
+        let mut numbers: BTreeSet<u8> = (1..=self.control_plane_nodes).collect();
         for (goes, comes) in self.swaps {
             if numbers.remove(&goes) {
                 numbers.insert(comes);
@@ -119,7 +119,7 @@ impl Cluster {
 
     /// The instance IDs of the control-plane nodes in the cluster file, and of those that were replaced.
     fn instances(&self) -> BTreeMap<NodeName, String> {
-        let mut numbers = self.master_numbers();
+        let mut numbers = self.control_plane_node_numbers();
         numbers.extend(self.swaps.iter().map(|(goes, _)| *goes));
         numbers.remove(&0);
         numbers
@@ -134,9 +134,9 @@ impl Cluster {
     /// The intent of an operator who had the cluster file `before`, and whose machine remembers its hosts.
     pub fn intent_after(&self, before: &Self) -> Intent {
         let mut intent = self.intent();
-        intent.retired = before.spec().control_plane;
+        intent.removed_from_spec = before.spec().control_plane;
         intent
-            .retired
+            .removed_from_spec
             .retain(|node, _| !intent.spec.control_plane.contains_key(node));
         if let BalancerSpec::Nlb { instances, .. } = &mut intent.spec.balancer {
             instances.extend(before.instances());
@@ -150,7 +150,7 @@ impl Cluster {
             let numbers = (1..=count).collect();
             numbered(prefix, self.domain, numbers, first)
         };
-        let mut control_plane = numbered("cp", self.domain, self.master_numbers(), 11);
+        let mut control_plane = numbered("cp", self.domain, self.control_plane_node_numbers(), 11);
         for machine in control_plane.values_mut().filter(|_| self.volumes) {
             machine.etcd_device = Some(EtcdDevice::named(DEVICE));
         }
@@ -246,7 +246,7 @@ pub fn intent(spec: Spec) -> Intent {
         binary: BINARY.into(),
         goal: Goal::Converge,
         accepted: BTreeSet::new(),
-        retired: BTreeMap::new(),
+        removed_from_spec: BTreeMap::new(),
         own_recipients: Vec::new(),
         whole: None,
     }

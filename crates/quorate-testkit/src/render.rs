@@ -36,8 +36,8 @@ pub fn plan(plan: &Plan) -> String {
 /// A step in one line.
 pub fn step(step: &Step) -> String {
     let mut out = format!("{}: {}", step.on, step.ensure);
-    if let Some(handover) = &step.handover {
-        write!(out, " <- {}", handover.from()).expect("a String takes everything");
+    if let Some(secret_transfer) = &step.secret_transfer {
+        write!(out, " <- {}", secret_transfer.from()).expect("a String takes everything");
     }
     out
 }
@@ -73,7 +73,7 @@ pub fn verdict(verdict: &Verdict) -> String {
             texts.join("\n")
         }
         Verdict::Failed { step, error } => format!("failed: {}: {error}", self::step(step)),
-        Verdict::Unseen { missing } => format!("cannot be seen: {}", missing.join("; ")),
+        Verdict::Unknown { missing } => format!("cannot be seen: {}", missing.join("; ")),
         Verdict::Stopped { left } => format!("stopped, {left} steps left"),
     }
 }
@@ -85,7 +85,7 @@ pub fn assessment(assessment: &Assessment) -> String {
         Health::Degraded => "degraded",
         Health::QuorumLost => "quorum lost",
         Health::Absent => "absent",
-        Health::Unseen => "unseen",
+        Health::Unknown => "unseen",
     };
     let number = |value: Option<usize>| value.map_or_else(|| "?".to_owned(), |n| n.to_string());
     let mut out = format!(
@@ -100,7 +100,7 @@ pub fn assessment(assessment: &Assessment) -> String {
     for problem in &assessment.problems {
         writeln!(out, "  {}: {}", problem.on, problem.what).expect("a String takes everything");
     }
-    for missing in &assessment.unseen {
+    for missing in &assessment.unknown {
         writeln!(out, "  unseen: {missing}").expect("a String takes everything");
     }
     out
@@ -119,7 +119,7 @@ pub fn lasting(world: &World) -> String {
         machine.disk.fence = quorate_plan::Fence::default();
         machine.disk.claim = None;
         let disk = &mut machine.disk;
-        for data in disk.etcd.iter_mut().chain(&mut disk.aside) {
+        for data in disk.etcd.iter_mut().chain(&mut disk.archived) {
             data.index = 0;
         }
         for certificate in machine.disk.pki.certificates.values_mut() {

@@ -6,8 +6,8 @@ use std::{
 };
 
 use quorate_plan::{
-    Change, Claim, Ensure, Fence, Handover, HostState, InfraState, Intent, NodeName, Observation,
-    Place, Plan, Request, Seen, Stage, Step, permit_infra, wire::Outcome,
+    Change, Claim, Ensure, Fence, HostState, InfraState, Intent, NodeName, Observation, Place,
+    Plan, Request, SecretTransfer, Seen, Stage, Step, permit_infra, wire::Outcome,
 };
 
 use crate::{World, fixture::operator, world::ActError};
@@ -65,7 +65,7 @@ pub fn request(
         (Ensure::Host(_), Place::Operator) => unreachable!("a host's step on no host"),
     };
     let mut claimed = vec![node];
-    claimed.extend(step.handover.as_ref().map(Handover::from));
+    claimed.extend(step.secret_transfer.as_ref().map(SecretTransfer::from));
     for host in claimed {
         let claim = Claim {
             fence,
@@ -76,9 +76,9 @@ pub fn request(
         world.claim(host, &claim)?;
     }
     let mut sealed = Vec::new();
-    if let Some(handover) = &step.handover {
+    if let Some(secret_transfer) = &step.secret_transfer {
         let recipient = world.recipient(node)?;
-        sealed.push(world.seal(fence, handover, &recipient)?);
+        sealed.push(world.seal(fence, secret_transfer, &recipient)?);
     }
     let request = Request {
         fence,
@@ -87,7 +87,7 @@ pub fn request(
         sealed,
         receipt: None,
         accepted: BTreeSet::new(),
-        testimony: aged(world.observe(intent), Duration::from_millis(50)),
+        peer_observations: aged(world.observe(intent), Duration::from_millis(50)),
     };
     Ok(Some((node.clone(), request)))
 }
@@ -117,7 +117,7 @@ pub fn aged(mut seen: Observation, by: Duration) -> Observation {
 pub fn act(world: &mut World, node: &NodeName, request: &Request) -> Result<Outcome, ActError> {
     let accepted = world.accept(node, request)?;
     for _ in 0..TICKS_MAX {
-        match world.carry_out(node, &accepted) {
+        match world.execute(node, &accepted) {
             Err(ActError::NotYet(_)) => {
                 world.tick();
             }
@@ -128,7 +128,7 @@ pub fn act(world: &mut World, node: &NodeName, request: &Request) -> Result<Outc
             Err(error) => return Err(error),
         }
     }
-    world.carry_out(node, &accepted)
+    world.execute(node, &accepted)
 }
 
 /// A step and the change of its stage.
@@ -166,28 +166,28 @@ pub fn turns(plan: &Plan) -> Vec<Turn<'_>> {
 }
 
 /// The title of the stage in which the initial members start.
-const FOUNDS: &str = "Bootstrap the control plane";
+const BOOTSTRAP_STAGE: &str = "Bootstrap the control plane";
 
 /// A world in the middle of its bootstrap: all control-plane nodes have the certificate authorities, and these have started.
 ///
 /// # Panics
 /// If the intent's first plan has no bootstrap, or a step fails.
-pub fn founded_by(intent: &Intent, started: &[NodeName]) -> World {
+pub fn bootstrapped_by(intent: &Intent, started: &[NodeName]) -> World {
     let mut world = World::new(&intent.spec);
     let mut planned = quorate_plan::plan(intent, &world.observe(intent)).plan;
-    let founds = planned
+    let bootstraps = planned
         .stages
         .iter()
-        .position(|stage| stage.title == FOUNDS)
+        .position(|stage| stage.title == BOOTSTRAP_STAGE)
         .expect("a plan that founds");
-    planned.stages.truncate(founds + 1);
+    planned.stages.truncate(bootstraps + 1);
     let starts = |step: &Step| match (&step.on, &step.ensure) {
         // A single initial member would wait for the others forever.
         (_, Ensure::Host(HostState::Serving(_))) => false,
         (Place::Host(node), _) => started.contains(node),
         (Place::Operator, _) => false,
     };
-    planned.stages[founds].steps.retain(starts);
+    planned.stages[bootstraps].steps.retain(starts);
     for (step, change) in turns(&planned) {
         take(&mut world, intent, step, change, Fence(1))
             .unwrap_or_else(|error| panic!("{}: {error:?}", crate::render::step(step)));

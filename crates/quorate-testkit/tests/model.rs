@@ -7,7 +7,7 @@
 use quorate_testkit::model::{
     Bounds, Decisions, Fault, Procedure, Rules, Search, check,
     procedure::{
-        five_to_three, one_to_three, repair, replace_anew, replace_dead, replace_healthy,
+        five_to_three, one_to_three, repair, replace_dead, replace_healthy, replace_in_place,
         replace_leader, three_to_five,
     },
 };
@@ -67,7 +67,7 @@ fn wide() -> Vec<Exploration> {
         replace_healthy,
         replace_leader,
         replace_dead,
-        replace_anew,
+        replace_in_place,
         repair,
     ];
     // One operator, who may start a second run after the first one was interrupted, and one fault of any kind.
@@ -89,7 +89,7 @@ fn wide() -> Vec<Exploration> {
         five_to_three as fn() -> Procedure,
         replace_leader,
         replace_dead,
-        replace_anew,
+        replace_in_place,
     ]
     .map(|procedure| two(procedure, &OPERATORS[..3]));
     faulty.into_iter().chain(killed).chain(asleep).collect()

@@ -54,7 +54,7 @@ enum Verb {
     /// Replaces `cp-3` by `cp-4`, which is in the cluster file.
     Replace,
     /// Re-creates `cp-2` under its own name.
-    Anew,
+    Recreate,
     /// Removes one of four control-plane nodes, after an interrupted replacement.
     Remove,
     /// Repairs an interrupted join.
@@ -76,7 +76,10 @@ fn situation(rng: &mut Rng) -> Situation {
         shared: rng.once_in(3),
         ..cluster
     };
-    let with = |masters: u8| Cluster { masters, ..cluster };
+    let with = |control_plane_nodes: u8| Cluster {
+        control_plane_nodes,
+        ..cluster
+    };
     let swapped = Cluster {
         swaps: [(3, 4), (0, 0)],
         ..cluster
@@ -109,7 +112,7 @@ fn situation(rng: &mut Rng) -> Situation {
             ..plain(swapped, Some(cluster))
         },
         11 => Situation {
-            verb: Verb::Anew,
+            verb: Verb::Recreate,
             ..plain(cluster, Some(cluster))
         },
         12 => Situation {
@@ -128,7 +131,7 @@ fn goal(verb: Verb, intent: &Intent, seen: &Observation) -> Option<Goal> {
     Some(match verb {
         Verb::Apply => Goal::Converge,
         Verb::Replace => Goal::replace(intent, node("cp-3"), Some(node("cp-4")), seen).ok()?,
-        Verb::Anew => Goal::replace(intent, node("cp-2"), None, seen).ok()?,
+        Verb::Recreate => Goal::replace(intent, node("cp-2"), None, seen).ok()?,
         Verb::Remove => Goal::Remove { node: node("cp-3") },
         Verb::Repair => Goal::Repair,
     })
@@ -207,12 +210,12 @@ async fn lose(seed: u64) -> Story {
     let mut story = Story::default();
     let (_, _, intent, world) = beginning(&mut rng, &mut story).await;
     let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();
-    let masters: Vec<NodeName> = intent.spec.control_plane.keys().cloned().collect();
+    let control_plane_nodes: Vec<NodeName> = intent.spec.control_plane.keys().cloned().collect();
     let shared = Shared::new(world);
     for number in 1..=TROUBLED_RUNS {
         let mut script = script(&mut rng, &nodes);
         for _ in 0..=rng.below(2) {
-            let lost = Fault::Reinstall(rng.one_of(&masters).clone());
+            let lost = Fault::Reinstall(rng.one_of(&control_plane_nodes).clone());
             script.at.entry(effect(&mut rng)).or_default().push(lost);
         }
         let run = apply(&shared, &intent, operator(number), script).await;
@@ -227,7 +230,7 @@ async fn lose(seed: u64) -> Story {
     };
     let world = shared.world();
     for (id, cluster) in &world.clusters {
-        if cluster.begun_anew {
+        if cluster.restarted {
             let over = format!("{id} had clients, and a founding was begun again over its data");
             story.trouble.push(over);
         }
@@ -251,10 +254,10 @@ async fn play(seed: u64) -> Story {
     for number in 1..=TROUBLED_RUNS {
         let mut script = script(&mut rng, &nodes);
         if loses && number == 1 {
-            let master = rng.one_of(&["cp-1", "cp-2", "cp-3"].map(node)).clone();
+            let control_plane_node = rng.one_of(&["cp-1", "cp-2", "cp-3"].map(node)).clone();
             // Late enough that the host has data.
             let faults = script.at.entry(45 + rng.below(60)).or_default();
-            faults.push(Fault::LoseData(master));
+            faults.push(Fault::LoseData(control_plane_node));
         }
         let run = apply(&shared, &intent, operator(number), script).await;
         story.tell(&run, number);
@@ -298,7 +301,7 @@ async fn there(rng: &mut Rng, situation: &Situation, file: &Intent, story: &mut 
     shared.rest().await;
     shared.change(|world| world.know(&file.spec));
     let interrupted = match situation.verb {
-        Verb::Apply | Verb::Replace | Verb::Anew => None,
+        Verb::Apply | Verb::Replace | Verb::Recreate => None,
         Verb::Remove => Some(Script::on("balancer drained cp-3", Fault::KillBefore)),
         Verb::Repair => Some(Script::at(20 + rng.below(25), Fault::KillAfter)),
     };
@@ -362,7 +365,7 @@ fn judge(shared: &Shared, intent: &Intent, end: Option<Verdict>, lost: bool, sto
                     .trouble
                     .push(format!("replaced, and {member} is there"));
             }
-            for node in intent.retired.keys() {
+            for node in intent.removed_from_spec.keys() {
                 let machine = world.machine(node);
                 if machine.answers() && machine.disk.mark.is_some() {
                     story.trouble.push(format!("{node} left and was not reset"));
@@ -372,7 +375,7 @@ fn judge(shared: &Shared, intent: &Intent, end: Option<Verdict>, lost: bool, sto
         Some(Verdict::Refused { .. }) if lost => story.end = "refused, with data lost",
         Some(Verdict::Failed { .. }) if lost => story.end = "failed, with data lost",
         // A member whose log is lost crashes at the leader's first heartbeat, and can then not be observed any more.
-        Some(Verdict::Unseen { .. }) if lost => story.end = "unseen, with data lost",
+        Some(Verdict::Unknown { .. }) if lost => story.end = "unseen, with data lost",
         end => story.trouble.push(format!(
             "the faults stopped and it ended with {}",
             end.map_or_else(|| "a killed run".into(), |end| render::verdict(&end))
@@ -405,7 +408,7 @@ fn whole_procedures_survive_random_faults() {
 }
 
 #[test]
-fn what_served_is_never_begun_anew() {
+fn what_served_is_never_restarted() {
     let seeds = number_from("QUORATE_SEEDS").unwrap_or(300) / 4;
     all(seeds, " of lost machines", |seed| alone(lose(seed)));
 }

@@ -16,7 +16,7 @@ use quorate_testkit::fixture::node;
 
 use lab::Lab;
 
-const MASTERS: usize = 3;
+const CONTROL_PLANE_NODES: usize = 3;
 
 fn main() {
     // Cargo adds other arguments.
@@ -36,7 +36,7 @@ async fn measure(nodes: usize) {
     let place = temporary.path().join("large.yaml");
     run(&lab, &["apply", "--yes"], &place).await;
     // Only one worker has joined. The others are copies of it.
-    let text = file(nodes - MASTERS);
+    let text = file(nodes - CONTROL_PLANE_NODES);
     fs::write(&place, &text).expect("a cluster file");
     let (spec, _) = spec::parse(&text, "large.yaml").expect("a good cluster file");
     lab.shared
@@ -69,7 +69,7 @@ fn file(workers: usize) -> String {
          endpoint:\n  host: api.example.org\n  balancer:\n    hosts:\n    - {{ name: lb-1, address: 10.3.0.1 }}\n    - {{ name: lb-2, address: 10.3.0.2 }}\n\
          provider: {{ kind: ssh }}\ncomponents: {{ source: bundle, path: bundle }}\n\
          network: {{ pods: 10.128.0.0/12 }}\n",
-        hosts("cp", MASTERS, 1),
+        hosts("cp", CONTROL_PLANE_NODES, 1),
         hosts("w", workers, 2),
     )
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use quorate_plan::{Goal, intent::Landmark};
+use quorate_plan::{Goal, intent::Checkpoint};
 
 use crate::{cluster::BackupPlace, commands, console::ColourChoice, exit::Exit, failure::Failure};
 
@@ -202,7 +202,7 @@ pub struct GoalArgument {
     undo: bool,
     /// Stop the conversion after this checkpoint: backup, certificate, configuration, cluster-info, kube-proxy or kubeconfigs.
     #[arg(long, requires = "convert", value_name = "CHECKPOINT")]
-    pause_after: Option<Landmark>,
+    pause_after: Option<Checkpoint>,
 }
 
 impl GoalArgument {

@@ -157,8 +157,8 @@ impl ClusterFile {
 
     /// Prints a hint if a host could not be observed and no host key was ever pinned, because that is the likely cause.
     pub fn hint_at_trust(&self, seen: &Observation, console: &mut Console) {
-        let unseen = seen.hosts.values().any(|host| host.get().is_err());
-        if !self.spec.local() && unseen && !self.state().known_hosts().exists() {
+        let unknown = seen.hosts.values().any(|host| host.get().is_err());
+        if !self.spec.local() && unknown && !self.state().known_hosts().exists() {
             let label = console.paint_err().paint(Style::Bold, "hint:");
             console.say(format!(
                 "{label} `quorate trust -f {}` shows the hosts' keys and pins them",
@@ -214,7 +214,7 @@ impl ClusterFile {
             spec: self.spec.clone(),
             bundle,
             binary: own_binary()?.hash().to_owned(),
-            retired: Known::read(&self.state())?.retired(&self.spec, &goal),
+            removed_from_spec: Known::read(&self.state())?.removed_from_spec(&self.spec, &goal),
             own_recipients: self.own_recipients()?,
             goal,
             accepted: BTreeSet::from_iter(accepted.iter().cloned()),
@@ -277,7 +277,8 @@ impl ClusterFile {
             binary: own_binary()?.hash().to_owned(),
             goal: Goal::Converge,
             accepted: BTreeSet::new(),
-            retired: Known::read(&self.state())?.retired(&self.spec, &Goal::Converge),
+            removed_from_spec: Known::read(&self.state())?
+                .removed_from_spec(&self.spec, &Goal::Converge),
             own_recipients: Vec::new(),
             whole: None,
         })

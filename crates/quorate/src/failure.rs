@@ -89,7 +89,7 @@ impl From<JournalError> for Failure {
 impl From<terraform_cli::Error> for Failure {
     fn from(error: terraform_cli::Error) -> Self {
         let exit = match error.is_timeout() {
-            true => Exit::Unseen,
+            true => Exit::Unknown,
             false => Exit::Usage,
         };
         Self::from_error(exit, &error)

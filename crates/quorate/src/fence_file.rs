@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::{BackupPlace, ClusterFile},
     failure::Failure,
-    saved::{check_parts, cluster_of, write_kept},
+    saved::{check_parts, cluster_of, write_saved},
     show::json::API_VERSION,
     state::Directories,
     text_file,
@@ -50,7 +50,7 @@ impl FenceFile {
     /// # Errors
     /// If it cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
-        write_kept(path, "fence", self)
+        write_saved(path, "fence", self)
     }
 
     /// Reads a lock file.

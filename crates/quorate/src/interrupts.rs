@@ -57,8 +57,8 @@ impl Interrupts {
 
     /// Waits for Ctrl-C during an activity that can be cancelled. Returns immediately if it was already pressed.
     async fn interrupted(&self) {
-        let mut heard = self.0.interrupted.subscribe();
-        heard
+        let mut received = self.0.interrupted.subscribe();
+        received
             .wait_for(|interrupted| *interrupted)
             .await
             .expect("the sender lives in self");
@@ -76,7 +76,7 @@ impl Interrupts {
     }
 
     /// Whether Ctrl-C was pressed during an activity that can be cancelled.
-    pub fn heard(&self) -> bool {
+    pub fn received(&self) -> bool {
         *self.0.interrupted.borrow()
     }
 

@@ -26,7 +26,8 @@ const KIND: &str = "KnownMasters";
 pub struct Known {
     api_version: String,
     kind: String,
-    masters: BTreeMap<NodeName, Master>,
+    #[serde(rename = "masters")]
+    control_plane_nodes: BTreeMap<NodeName, KnownNode>,
     /// Only `remove` uses them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     workers: BTreeMap<NodeName, Machine>,
@@ -35,7 +36,7 @@ pub struct Known {
 /// A control-plane node and how to connect to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Master {
+struct KnownNode {
     machine: Machine,
     /// The node was removed from the cluster without a reset, because its host did not respond. Only `repair`, and commands that name the node,
     /// observe it again. All others would have to wait for it.
@@ -48,7 +49,7 @@ impl Default for Known {
         Self {
             api_version: API_VERSION.into(),
             kind: KIND.into(),
-            masters: BTreeMap::new(),
+            control_plane_nodes: BTreeMap::new(),
             workers: BTreeMap::new(),
         }
     }
@@ -60,7 +61,7 @@ impl Known {
     /// # Errors
     /// If the file cannot be read or is invalid, because removed hosts could then be missed.
     pub fn read(state: &ClusterState) -> Result<Self, Failure> {
-        let path = state.masters();
+        let path = state.control_plane_nodes();
         let doing = || {
             format!(
                 "could not read the known control-plane nodes, `{}`",
@@ -91,7 +92,7 @@ impl Known {
     /// If it cannot be written.
     pub fn write(&self, state: &ClusterState) -> Result<(), Failure> {
         state.make()?;
-        let path = state.masters();
+        let path = state.control_plane_nodes();
         let mut text = serde_json::to_string_pretty(self).expect("plain data");
         text.push('\n');
         file::replace(&path, text.as_bytes(), 0o600).map_err(|error| {
@@ -108,7 +109,7 @@ impl Known {
     /// # Errors
     /// If it cannot be removed.
     pub fn forget(state: &ClusterState) -> Result<(), Failure> {
-        let path = state.masters();
+        let path = state.control_plane_nodes();
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 let doing = format!("could not remove `{}`", path.display());
@@ -120,7 +121,7 @@ impl Known {
 
     /// The control-plane nodes that this goal has to observe although they are not in the cluster file. A node is left out if a machine of the file
     /// has its address, because that machine then responds there.
-    pub fn retired(&self, spec: &Spec, goal: &Goal) -> BTreeMap<NodeName, Machine> {
+    pub fn removed_from_spec(&self, spec: &Spec, goal: &Goal) -> BTreeMap<NodeName, Machine> {
         let looks_at_left = |node: &NodeName| match goal {
             Goal::Repair => true,
             Goal::Remove { node: named } | Goal::Replace { node: named, .. } => named == node,
@@ -140,10 +141,10 @@ impl Known {
         };
         let is_removed =
             |node: &NodeName| matches!(goal, Goal::Remove { node: named } if named == node);
-        self.masters
+        self.control_plane_nodes
             .iter()
-            .filter(|(node, master)| !master.left || looks_at_left(node))
-            .map(|(node, master)| (node, &master.machine))
+            .filter(|(node, control_plane_node)| !control_plane_node.left || looks_at_left(node))
+            .map(|(node, control_plane_node)| (node, &control_plane_node.machine))
             .chain(self.workers.iter().filter(|(node, _)| is_removed(node)))
             .filter(|(node, machine)| spec.machine(node).is_none() && !has_address(spec, machine))
             .map(|(node, machine)| (node.clone(), machine.clone()))
@@ -158,15 +159,18 @@ impl Known {
                     let machine = machine.clone();
                     let left = false;
                     self.workers.remove(node);
-                    self.masters.insert(node.clone(), Master { machine, left });
+                    self.control_plane_nodes
+                        .insert(node.clone(), KnownNode { machine, left });
                 }
                 None if self.workers.contains_key(node) => {}
                 None => {
                     let machine = machine.clone();
-                    self.masters.entry(node.clone()).or_insert(Master {
-                        machine,
-                        left: false,
-                    });
+                    self.control_plane_nodes
+                        .entry(node.clone())
+                        .or_insert(KnownNode {
+                            machine,
+                            left: false,
+                        });
                 }
                 Some(Role::Worker) => {
                     self.workers.insert(node.clone(), machine.clone());
@@ -182,13 +186,13 @@ impl Known {
         if let Goal::Remove { node } = &intent.goal {
             self.workers.remove(node);
         }
-        self.masters.retain(|node, master| {
+        self.control_plane_nodes.retain(|node, control_plane_node| {
             if intent.spec.control_plane.contains_key(node) {
                 return true;
             }
             let handled = match &intent.goal {
                 Goal::Converge | Goal::Repair | Goal::Restore { .. } => {
-                    intent.retired.contains_key(node)
+                    intent.removed_from_spec.contains_key(node)
                 }
                 Goal::Convert { .. }
                 | Goal::Unconvert
@@ -204,7 +208,9 @@ impl Known {
                 Goal::Remove { node: named } | Goal::Replace { node: named, .. } => named == node,
             };
             // A worker or load balancer with this name or address has replaced the node.
-            if intent.spec.machine(node).is_some() || has_address(&intent.spec, &master.machine) {
+            if intent.spec.machine(node).is_some()
+                || has_address(&intent.spec, &control_plane_node.machine)
+            {
                 return false;
             }
             if !handled {
@@ -213,8 +219,8 @@ impl Known {
             match last(seen, node) {
                 Last::OfNoCluster => false,
                 Last::Marked => true,
-                Last::Unseen => {
-                    master.left = true;
+                Last::Unknown => {
+                    control_plane_node.left = true;
                     true
                 }
             }
@@ -223,7 +229,10 @@ impl Known {
 
     /// Nodes that were removed from the cluster without a reset, because they did not respond.
     pub fn left(&self) -> impl Iterator<Item = &NodeName> {
-        let left = self.masters.iter().filter(|(_, master)| master.left);
+        let left = self
+            .control_plane_nodes
+            .iter()
+            .filter(|(_, control_plane_node)| control_plane_node.left);
         left.map(|(node, _)| node)
     }
 }
@@ -259,7 +268,7 @@ pub fn forget_reset(
     }
     for node in known
         .left()
-        .filter(|node| intent.retired.contains_key(node))
+        .filter(|node| intent.removed_from_spec.contains_key(node))
     {
         if let Goal::Restore { .. } = intent.goal {
             console.warn(format!(
@@ -282,7 +291,7 @@ enum Last {
     /// The host has the cluster's ownership marker.
     Marked,
     /// The host did not respond.
-    Unseen,
+    Unknown,
 }
 
 fn last(seen: &Observation, node: &NodeName) -> Last {
@@ -295,7 +304,7 @@ fn last(seen: &Observation, node: &NodeName) -> Last {
     match seen.host(node).and_then(|facts| facts.mark.get()) {
         Ok(None) => Last::OfNoCluster,
         Ok(Some(_)) => Last::Marked,
-        Err(_) => Last::Unseen,
+        Err(_) => Last::Unknown,
     }
 }
 
@@ -315,8 +324,8 @@ mod tests {
     use super::*;
     use crate::state::Directories;
 
-    fn spec(masters: &[(&str, u8)]) -> Spec {
-        let hosts: Vec<String> = masters
+    fn spec(control_plane_nodes: &[(&str, u8)]) -> Spec {
+        let hosts: Vec<String> = control_plane_nodes
             .iter()
             .map(|(name, n)| format!("{{ name: {name}, address: 10.0.0.{n} }}"))
             .collect();
@@ -333,7 +342,7 @@ mod tests {
 
     fn intent(spec: Spec, goal: Goal, known: &Known) -> Intent {
         Intent {
-            retired: known.retired(&spec, &goal),
+            removed_from_spec: known.removed_from_spec(&spec, &goal),
             bundle: quorate_plan::intent::BundleRef {
                 id: String::new(),
                 kubernetes: spec.kubernetes.clone(),
@@ -352,8 +361,8 @@ mod tests {
         name.parse().unwrap()
     }
 
-    fn names(retired: &BTreeMap<NodeName, Machine>) -> Vec<&str> {
-        retired.keys().map(NodeName::as_str).collect()
+    fn names(removed_from_spec: &BTreeMap<NodeName, Machine>) -> Vec<&str> {
+        removed_from_spec.keys().map(NodeName::as_str).collect()
     }
 
     /// An observation of a host with or without an ownership marker. `None`: the host does not respond.
@@ -362,7 +371,7 @@ mod tests {
         let report = match marked {
             None => Seen::Unknown(Missing::not_looked(name)),
             Some(marked) => {
-                let mut facts = HostFacts::blank(&node(name));
+                let mut facts = HostFacts::empty(&node(name));
                 facts.mark = Seen::now(marked.then(|| HostMark {
                     cluster: "demo".parse().unwrap(),
                     node: node(name),
@@ -386,24 +395,28 @@ mod tests {
     fn what_left_the_file_is_known_until_it_was_reset() {
         let mut known = Known::default();
         let first = intent(spec(&THREE), Goal::Converge, &known);
-        assert!(first.retired.is_empty());
+        assert!(first.removed_from_spec.is_empty());
         known.begin(&first);
         known.end(&first, &Observation::default());
 
         let second = intent(spec(&OTHER), Goal::Converge, &known);
-        assert_eq!(names(&second.retired), ["cp-3"]);
+        assert_eq!(names(&second.removed_from_spec), ["cp-3"]);
         // If the run is killed halfway, all four nodes remain known.
         known.begin(&second);
         let again = intent(spec(&OTHER), Goal::Converge, &known);
-        assert_eq!(again.retired, second.retired);
+        assert_eq!(again.removed_from_spec, second.removed_from_spec);
         // The run is complete, but the host still has the marker, so it is observed again.
         known.end(&again, &seen("cp-3", Some(true)));
         assert_eq!(
-            names(&known.retired(&spec(&OTHER), &Goal::Converge)),
+            names(&known.removed_from_spec(&spec(&OTHER), &Goal::Converge)),
             ["cp-3"]
         );
         known.end(&again, &seen("cp-3", Some(false)));
-        assert!(known.retired(&spec(&OTHER), &Goal::Repair).is_empty());
+        assert!(
+            known
+                .removed_from_spec(&spec(&OTHER), &Goal::Repair)
+                .is_empty()
+        );
     }
 
     #[test]
@@ -414,13 +427,20 @@ mod tests {
         known.begin(&swap);
         known.end(&swap, &seen("cp-3", None));
         assert_eq!(known.left().collect::<Vec<_>>(), [&node("cp-3")]);
-        assert!(known.retired(&spec(&OTHER), &Goal::Converge).is_empty());
+        assert!(
+            known
+                .removed_from_spec(&spec(&OTHER), &Goal::Converge)
+                .is_empty()
+        );
         assert_eq!(
-            names(&known.retired(&spec(&OTHER), &Goal::Repair)),
+            names(&known.removed_from_spec(&spec(&OTHER), &Goal::Repair)),
             ["cp-3"]
         );
         let remove = Goal::Remove { node: node("cp-3") };
-        assert_eq!(names(&known.retired(&spec(&OTHER), &remove)), ["cp-3"]);
+        assert_eq!(
+            names(&known.removed_from_spec(&spec(&OTHER), &remove)),
+            ["cp-3"]
+        );
         // The host is back and was reset.
         let repair = intent(spec(&OTHER), Goal::Repair, &known);
         known.begin(&repair);
@@ -438,10 +458,10 @@ mod tests {
         ));
         let remove = Goal::Remove { node: node("cp-5") };
         let one = intent(spec(&THREE), remove, &known);
-        assert_eq!(names(&one.retired), ["cp-4", "cp-5"]);
+        assert_eq!(names(&one.removed_from_spec), ["cp-4", "cp-5"]);
         known.end(&one, &seen("cp-5", Some(false)));
         assert_eq!(
-            names(&known.retired(&spec(&THREE), &Goal::Converge)),
+            names(&known.removed_from_spec(&spec(&THREE), &Goal::Converge)),
             ["cp-4"]
         );
     }
@@ -452,7 +472,11 @@ mod tests {
         known.begin(&intent(spec(&THREE), Goal::Converge, &known));
         // The same machine, reinstalled with another name.
         let renamed = spec(&[("cp-1", 1), ("cp-2", 2), ("cp-4", 3)]);
-        assert!(known.retired(&renamed, &Goal::Converge).is_empty());
+        assert!(
+            known
+                .removed_from_spec(&renamed, &Goal::Converge)
+                .is_empty()
+        );
     }
 
     #[test]
@@ -465,7 +489,10 @@ mod tests {
         known.begin(&intent(spec(&THREE), Goal::Converge, &known));
         known.write(&state).unwrap();
         assert_eq!(Known::read(&state).unwrap(), known);
-        let mode = fs::metadata(state.masters()).unwrap().permissions().mode();
+        let mode = fs::metadata(state.control_plane_nodes())
+            .unwrap()
+            .permissions()
+            .mode();
         assert_eq!(mode & 0o777, 0o600);
         Known::forget(&state).unwrap();
         Known::forget(&state).unwrap();
@@ -474,7 +501,7 @@ mod tests {
             "{",
             "{\"apiVersion\":\"quorate/v9\",\"kind\":\"KnownMasters\",\"masters\":{}}",
         ] {
-            fs::write(state.masters(), bad).unwrap();
+            fs::write(state.control_plane_nodes(), bad).unwrap();
             assert_eq!(Known::read(&state).unwrap_err().exit, Exit::Unexpected);
         }
     }

@@ -10,8 +10,8 @@ use std::{
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
 use quorate_exec::{
-    Control, Hosts, Infra, LocalMachines, Machines, Nlb, SshAccess, SshHosts, SshSettings, Way,
-    World, etcd_devices, look_for,
+    Control, Environment, Hosts, Infra, LocalMachines, Machines, Nlb, SshAccess, SshHosts,
+    SshSettings, Way, etcd_devices, look_for,
 };
 use quorate_infra::terraform_cli;
 use quorate_local::Local;
@@ -119,7 +119,7 @@ pub trait Reach {
         &self,
         cluster: &ClusterFile,
         intent: &Intent,
-    ) -> Result<World<Self::Hosts, Self::Infra>, Failure>;
+    ) -> Result<Environment<Self::Hosts, Self::Infra>, Failure>;
 }
 
 /// Connects to real hosts with the user's `ssh`.
@@ -139,7 +139,7 @@ pub async fn wanted(
 ) -> Result<Intent, Failure> {
     let mut intent = cluster.intent(goal, accepted)?;
     for (node, machine) in reach.inventory(cluster).await? {
-        intent.retired.entry(node).or_insert(machine);
+        intent.removed_from_spec.entry(node).or_insert(machine);
     }
     Ok(intent)
 }
@@ -195,7 +195,7 @@ impl Reach for Ssh {
         &self,
         cluster: &ClusterFile,
         intent: &Intent,
-    ) -> Result<World<SshHosts, Machines>, Failure> {
+    ) -> Result<Environment<SshHosts, Machines>, Failure> {
         cluster.state().make()?;
         let bundle = Some(cluster.bundle_path()).filter(|path| path.is_dir());
         let (ways, infra) = match cluster.spec.provider {
@@ -225,7 +225,10 @@ impl Reach for Ssh {
         };
         let hosts = SshHosts::new(settings, ways)
             .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
-        Ok(World::new(hosts.restoring(cluster.restore.clone()), infra))
+        Ok(Environment::new(
+            hosts.restoring(cluster.restore.clone()),
+            infra,
+        ))
     }
 }
 
@@ -263,7 +266,7 @@ async fn running_locally(cluster: &ClusterFile) -> Result<BTreeMap<NodeName, Mac
         Err(quorate_local::Error::NoSuchCluster { .. }) => return Ok(BTreeMap::new()),
         Err(error) => Err(error),
     }
-    .map_err(|error| Failure::from_error(Exit::Unseen, &error))?;
+    .map_err(|error| Failure::from_error(Exit::Unknown, &error))?;
     Ok(hosts
         .into_iter()
         .filter(|host| host.power != quorate_local::Power::Off)
@@ -302,7 +305,7 @@ pub fn access(
     match cluster.spec.provider {
         Provider::Ssh | Provider::Terraform { .. } => Ok(given(cluster, node, machine)),
         Provider::Local { .. } => {
-            let failed = |error: quorate_local::Error| Failure::from_error(Exit::Unseen, &error);
+            let failed = |error: quorate_local::Error| Failure::from_error(Exit::Unknown, &error);
             let name = |error: quorate_local::BadName| Failure::from_error(Exit::Usage, &error);
             let access = local()?
                 .open(&cluster.spec.name.as_str().parse().map_err(name)?)

@@ -55,7 +55,7 @@ impl SavedPlan {
     /// # Errors
     /// If it cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
-        write_kept(path, "plan", self)
+        write_saved(path, "plan", self)
     }
 
     /// Reads a saved plan.
@@ -99,7 +99,7 @@ impl SavedPlan {
 ///
 /// # Errors
 /// If it cannot be written.
-pub fn write_kept(path: &Path, what: &str, kept: &impl Serialize) -> Result<(), Failure> {
+pub fn write_saved(path: &Path, what: &str, kept: &impl Serialize) -> Result<(), Failure> {
     let mut text = serde_json::to_string_pretty(kept).expect("what is kept is plain data");
     text.push('\n');
     // Follow a symbolic link, and replace its target.
@@ -255,12 +255,12 @@ mod tests {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
         symlink(&file, &link).unwrap();
         for path in [&file, &link] {
-            write_kept(path, "plan", &"new").unwrap();
+            write_saved(path, "plan", &"new").unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap(), "\"new\"\n");
             assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         }
         assert!(link.is_symlink());
-        write_kept(Path::new("/dev/null"), "plan", &"new").unwrap();
+        write_saved(Path::new("/dev/null"), "plan", &"new").unwrap();
         assert!(!Path::new("/dev/null").is_file());
     }
 }

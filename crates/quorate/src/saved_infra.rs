@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    cluster::Configured, exit::Exit, failure::Failure, saved::write_kept, show::json::API_VERSION,
+    cluster::Configured, exit::Exit, failure::Failure, saved::write_saved, show::json::API_VERSION,
     text_file,
 };
 
@@ -158,7 +158,7 @@ impl SavedInfra {
     /// # Errors
     /// If it cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
-        write_kept(path, "plan", self)
+        write_saved(path, "plan", self)
     }
 
     /// Reads a saved plan.

@@ -118,7 +118,7 @@ impl ClusterState {
     }
 
     /// The cluster's current and former control-plane nodes, with the data to connect to them.
-    pub fn masters(&self) -> PathBuf {
+    pub fn control_plane_nodes(&self) -> PathBuf {
         self.root.join("masters.json")
     }
 

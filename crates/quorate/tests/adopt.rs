@@ -121,7 +121,7 @@ fn word_after<'a>(said: &'a str, start: &str) -> &'a str {
 
 /// Runs the printed command for a `kubelet.conf` with its first certificate on such a file.
 #[test]
-fn an_old_kubelet_conf_is_led_to_the_renewed_certificate() {
+fn an_old_kubelet_conf_is_switched_to_the_renewed_certificate() {
     let said = include_str!("adopt/kubelet-conf-of-old.txt");
     let renewed = "/var/lib/kubelet/pki/kubelet-client-current.pem";
     let commands = said.split('`').find(|part| part.starts_with("ls "));
@@ -149,7 +149,7 @@ fn an_old_kubelet_conf_is_led_to_the_renewed_certificate() {
 /// A cluster as kubeadm builds it, with one control-plane node and one worker, and the intent to convert it.
 async fn ordinary() -> (Intent, Observation) {
     let before = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         workers: 1,
         balancers: 0,
         local: false,
@@ -161,12 +161,12 @@ async fn ordinary() -> (Intent, Observation) {
     let run = apply(&shared, &before.intent(), operator(1), Script::none()).await;
     assert_eq!(run.text(), "done");
     let after = Cluster {
-        masters: 3,
+        control_plane_nodes: 3,
         balancers: 1,
         ..before
     };
     shared.change(|world| {
-        world.somebody_elses();
+        world.existing_cluster();
         world.know(&after.spec());
     });
     let intent = Intent {

@@ -357,7 +357,7 @@ async fn happen(lab: &Lab, event: &str) -> String {
         ("fault", words) => lab.fault.set(events::fault(words)),
         ("forget", _) => {
             let state = Directories::below(&lab.directory).cluster(&lab.spec().name);
-            fs::remove_file(state.masters()).unwrap();
+            fs::remove_file(state.control_plane_nodes()).unwrap();
         }
         ("delete", file) => fs::remove_file(lab.directory.join(file)).unwrap(),
         ("damage", file) => fs::write(lab.directory.join(file), "x").unwrap(),
@@ -375,9 +375,9 @@ async fn happen(lab: &Lab, event: &str) -> String {
 
 /// Collects the written output.
 #[derive(Clone, Default)]
-struct Kept(Arc<Mutex<Vec<u8>>>);
+struct Captured(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Kept {
+impl io::Write for Captured {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -391,8 +391,8 @@ impl io::Write for Kept {
 struct Command<'a> {
     exit: Pin<Box<dyn Future<Output = Exit> + 'a>>,
     process: OperatorHandle,
-    stdout: Kept,
-    stderr: Kept,
+    stdout: Captured,
+    stderr: Captured,
     directory: String,
     end: String,
     short: bool,
@@ -402,7 +402,7 @@ struct Command<'a> {
 
 impl<'a> Command<'a> {
     fn start(lab: &'a Lab, line: &str, typed: String) -> Self {
-        let (stdout, stderr) = (Kept::default(), Kept::default());
+        let (stdout, stderr) = (Captured::default(), Captured::default());
         let terminal = Terminal {
             stdin: !typed.is_empty(),
             ..Terminal::default()
@@ -440,7 +440,7 @@ impl<'a> Command<'a> {
             () = self.process.asleep() => "suspended".into(),
             exit = &mut self.exit => format!("exit {}", exit.code()),
         };
-        let text = |kept: &Kept| {
+        let text = |kept: &Captured| {
             let bytes = std::mem::take(&mut *kept.0.lock().unwrap());
             let text = String::from_utf8(bytes).unwrap();
             let text = redacted(&text.replace(&self.directory, "@"));

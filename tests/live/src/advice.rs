@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    conversion::{MASTERS, balancer_hosts, cluster_file, file_of, trusted},
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    conversion::{CONTROL_PLANE, balancer_hosts, cluster_file, file_of, trusted},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{ETCDCTL, members},
     programs::ending,
     stage::{Stage, said},
@@ -22,7 +22,7 @@ const GONE: &str = "https://172.31.98.99:2380";
 
 /// Nodes with a second address, which their kubelets report.
 const SECOND_ADDRESSES: [(&str, &str); 2] =
-    [(MASTER, "172.31.98.211"), (WORKERS[1], "172.31.98.212")];
+    [(FIRST_NODE, "172.31.98.211"), (WORKERS[1], "172.31.98.212")];
 
 /// The largest packet that passes from the control-plane node to a new one.
 const PATH_MTU: usize = 1300;
@@ -179,7 +179,7 @@ impl Owner<'_> {
             stage.say(&format!("`quorate adopt` said:\n{report}"));
         }
         let list = "kubectl --request-timeout=10s get nodes,pods -A -o wide";
-        let state = self.foreign.on_master(list);
+        let state = self.foreign.on_first_node(list);
         stage.say(&state.unwrap_or_else(|error| format!("{error:#}")));
         for (host, script) in &self.undo {
             if let Err(error) = self.foreign.hosts.run(host, script) {
@@ -196,7 +196,7 @@ impl Owner<'_> {
 fn until(stage: &mut Stage, foreign: &Foreign, what: &str, script: &str) -> Result<()> {
     let mut last = Ok(());
     stage.wait(what, WITHIN, |_| {
-        last = foreign.on_master(script).map(drop);
+        last = foreign.on_first_node(script).map(drop);
         last.is_ok()
     });
     last
@@ -204,7 +204,7 @@ fn until(stage: &mut Stage, foreign: &Foreign, what: &str, script: &str) -> Resu
 
 /// Waits until the API, the nodes and the pods work. A node stays Ready for a while without its kubelet, so each has to renew its lease first.
 fn healthy(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
-    let since = foreign.on_master("date +%s")?;
+    let since = foreign.on_first_node("date +%s")?;
     let renewed = format!(
         "kubectl --request-timeout=5s get --raw /readyz
          renewals=$(kubectl -n kube-node-lease get leases -o jsonpath='{{.items[*].spec.renewTime}}')
@@ -242,27 +242,34 @@ fn missing_node(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
     let hosts = &foreign.hosts;
     let balancer = balancer_hosts(hosts)?;
-    owner.file = file_of(stage, hosts, NAME, &balancer, &MASTERS, &[WORKERS[1]])?;
+    owner.file = file_of(stage, hosts, NAME, &balancer, &CONTROL_PLANE, &[WORKERS[1]])?;
     let advice = owner.advice(stage)?;
     let node = between(&advice, "]: node ", ": ")?;
-    owner.file = file_of(stage, hosts, NAME, &balancer, &MASTERS, &[WORKERS[1], node])?;
+    owner.file = file_of(
+        stage,
+        hosts,
+        NAME,
+        &balancer,
+        &CONTROL_PLANE,
+        &[WORKERS[1], node],
+    )?;
     Ok(())
 }
 
 fn foreign_learner(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
-    foreign.on_master(&format!(
+    foreign.on_first_node(&format!(
         "{ETCDCTL} member add gone --learner --peer-urls={GONE}"
     ))?;
-    let all = members(&foreign.hosts, MASTER)?;
+    let all = members(&foreign.hosts, FIRST_NODE)?;
     let learner = all.iter().find(|member| member.learner);
     let id = &learner.context("etcd lists no learner")?.id;
     owner
         .undo
-        .push((MASTER, format!("{ETCDCTL} member remove {id}")));
+        .push((FIRST_NODE, format!("{ETCDCTL} member remove {id}")));
 
-    foreign.on_master(command(&owner.advice(stage)?)?)?;
-    let left = members(&foreign.hosts, MASTER)?.len();
+    foreign.on_first_node(command(&owner.advice(stage)?)?)?;
+    let left = members(&foreign.hosts, FIRST_NODE)?.len();
     ensure!(left == 1, "etcd has {left} members");
     Ok(())
 }
@@ -270,16 +277,16 @@ fn foreign_learner(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
 fn old_socket(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
     let key = "kubeadm.alpha.kubernetes.io/cri-socket";
-    foreign.on_master(&format!(
-        "kubectl annotate node {MASTER} --overwrite {key}=/var/run/dockershim.sock"
+    foreign.on_first_node(&format!(
+        "kubectl annotate node {FIRST_NODE} --overwrite {key}=/var/run/dockershim.sock"
     ))?;
 
     let advice = owner.advice(stage)?;
     let annotate = advice.split('`').find(|part| part.starts_with("kubectl "));
-    foreign.on_master(annotate.context("the advice has no command")?)?;
+    foreign.on_first_node(annotate.context("the advice has no command")?)?;
     // The runtime responds at the annotated socket.
-    foreign.on_master(&format!(
-        "socket=$(kubectl get node {MASTER} -o jsonpath='{{.metadata.annotations.{}}}')
+    foreign.on_first_node(&format!(
+        "socket=$(kubectl get node {FIRST_NODE} -o jsonpath='{{.metadata.annotations.{}}}')
          ctr --address \"${{socket#unix://}}\" version",
         key.replace('.', "\\.")
     ))?;
@@ -289,8 +296,8 @@ fn old_socket(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
 fn embedded_certificate(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
     let undo = "cp /root/kubelet.conf /etc/kubernetes/; systemctl restart kubelet";
-    owner.undo.push((MASTER, undo.to_owned()));
-    foreign.on_master(EMBED_CERTIFICATE)?;
+    owner.undo.push((FIRST_NODE, undo.to_owned()));
+    foreign.on_first_node(EMBED_CERTIFICATE)?;
     healthy(stage, foreign)?;
 
     let advice = owner.advice(stage)?;
@@ -301,7 +308,7 @@ fn embedded_certificate(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> 
     let after = foreign.hosts.run(node, invocation)?;
     ensure!(after != before, "the kubelet did not restart");
     // A running kubelet takes its certificate from its own folder, so its lease does not show that the file works.
-    foreign.on_master(&format!(
+    foreign.on_first_node(&format!(
         "kubectl --kubeconfig /etc/kubernetes/kubelet.conf get node {node}"
     ))?;
     Ok(())
@@ -352,9 +359,9 @@ fn has_address(stage: &mut Stage, foreign: &Foreign, node: &str, address: &str) 
 /// The cluster was created with this problem.
 fn own_address(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
-    foreign.on_master("cp -r /etc/kubernetes/manifests /root/")?;
+    foreign.on_first_node("cp -r /etc/kubernetes/manifests /root/")?;
     let undo = "cp /root/manifests/* /etc/kubernetes/manifests/";
-    owner.undo.push((MASTER, undo.to_owned()));
+    owner.undo.push((FIRST_NODE, undo.to_owned()));
 
     let advice = owner.advice(stage)?;
     let any = between(&advice, ", set ", " there as the only address")?;
@@ -364,12 +371,12 @@ fn own_address(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
             "listen-metrics-urls" => format!("http://{any}:2381"),
             _ => any.to_owned(),
         };
-        foreign.on_master(&format!(
+        foreign.on_first_node(&format!(
             "kubectl -n kube-system get configmap kubeadm-config -o yaml |
              sed '/name: {name}$/{{n;s|value: .*|value: {value}|}}' | kubectl replace -f -"
         ))?;
     }
-    foreign.on_master(RENDER)?;
+    foreign.on_first_node(RENDER)?;
     // Before the change, neither listened at 127.0.0.2.
     let respond = format!(
         "for at in 127.0.0.2 {ADDRESS}; do curl -sSf -m 5 http://$at:2381/health; curl -sSfk -m 5 https://$at:10257/healthz; done"
@@ -386,10 +393,10 @@ fn own_address(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
 fn large_packets(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
     let hosts = &foreign.hosts;
-    let new = MASTERS[1];
+    let new = CONTROL_PLANE[1];
     let device = format!("$(ip -o route show {SUBNET} | sed 's/.* dev \\([^ ]*\\).*/\\1/;q')");
     // With offloading, a virtual link carries several TCP segments as one packet, which the rule would drop at any MTU.
-    hosts.run(MASTER, &format!("ethtool -K {device} tso off gso off"))?;
+    hosts.run(FIRST_NODE, &format!("ethtool -K {device} tso off gso off"))?;
     let rule = format!(
         "nft add table ip mtu; nft 'add chain ip mtu in {{ type filter hook input priority 0; }}'
          nft add rule ip mtu in ip saddr {ADDRESS} ip length gt {PATH_MTU} drop"

@@ -33,7 +33,7 @@ use crate::{
 const NAME: &str = "live-ansible";
 const SUBNET: &str = "172.31.70.0/24";
 const ENDPOINT: &str = "api.live-ansible.internal";
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 const HOSTS: [(&str, u8); 5] = [
     ("cp-1", 11),
     ("cp-2", 12),
@@ -76,7 +76,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     pages::run(stage, "ansible", &reading)?;
 
     let api = Api::of(stage, &file, Some((ENDPOINT, "172.31.70.201")))?;
-    api.whole(stage, &hosts, &MASTERS, &["w-1"])?;
+    api.whole(stage, &hosts, &CONTROL_PLANE, &["w-1"])?;
     api.no_join_secrets(stage)?;
     healthy(stage, &file, Duration::from_secs(60))?;
     for (host, _) in HOSTS {
@@ -95,7 +95,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         subnet: SUBNET,
         hosts: &HOSTS,
         file: &file,
-        blank: &|hosts| admit(hosts, "w-1", "ops", &ops.1),
+        empty: &|hosts| admit(hosts, "w-1", "ops", &ops.1),
         exceptions: host_state::OF_ITS_TIME,
     };
     again.by_apply(stage, &by_plays)
@@ -103,7 +103,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
 /// Runs a play in check mode on blank hosts.
 fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
-    let blank = listings(hosts, names)?;
+    let empty = listings(hosts, names)?;
     let checked = play(stage, ANSIBLE, SITE, &["--check", "--diff"])?;
     stage.check("a play in check mode succeeds", checked.status.success());
     stage.check(
@@ -111,7 +111,7 @@ fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
         said(&checked).contains("net.ipv4.ip_forward"),
     );
     let looked = listings(hosts, names)?;
-    same(stage, "and changed no file on any host", &looked, &blank);
+    same(stage, "and changed no file on any host", &looked, &empty);
     Ok(())
 }
 
@@ -214,12 +214,14 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
         "with it up again the play succeeds",
         joined.status.success(),
     );
-    let masters = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
-    api.whole(stage, hosts, &masters, &["w-1"])?;
+    let control_plane_nodes = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
+    api.whole(stage, hosts, &control_plane_nodes, &["w-1"])?;
     let scheduled = "systemctl is-active quorate-backup.timer; ls /var/lib/quorate/backups/*.age";
     stage.check(
         "each control-plane node has a timer and a backup",
-        masters.iter().all(|node| hosts.holds(node, scheduled)),
+        control_plane_nodes
+            .iter()
+            .all(|node| hosts.holds(node, scheduled)),
     );
     fs::write(file, text)?;
     Ok(())
@@ -232,7 +234,7 @@ pub struct Again<'a> {
     pub hosts: &'a [(&'a str, u8)],
     pub file: &'a str,
     /// Prepares blank hosts as their owner does.
-    pub blank: &'a dyn Fn(&Bare) -> Result<()>,
+    pub empty: &'a dyn Fn(&Bare) -> Result<()>,
     /// Differences that are allowed.
     pub exceptions: &'a [host_state::Exception],
 }
@@ -246,7 +248,7 @@ impl Again<'_> {
         let pinned = format!("state/quorate/clusters/{name}/known_hosts");
         fs::remove_file(stage.directory.join(pinned))?;
         let hosts = Bare::make(stage, name, self.subnet, self.hosts)?;
-        (self.blank)(&hosts)?;
+        (self.empty)(&hosts)?;
         let root_key = hosts.identity("cp-1")?.display().to_string();
         let text = fs::read_to_string(file)?;
         anyhow::ensure!(text.contains(&root_key), "the hosts have another key now");

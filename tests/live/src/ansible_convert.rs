@@ -11,8 +11,8 @@ use crate::{
     ansible::{ANSIBLE, OLDEST, nothing_to_do, play, settle},
     bare::Bare,
     bring_up::healthy,
-    conversion::{self, Before, MASTERS},
-    foreign::{BLANK, Foreign, MASTER, Shape, WORKERS},
+    conversion::{self, Before, CONTROL_PLANE},
+    foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{listings, same},
     load::Load,
     pages::{self, Reading},
@@ -24,7 +24,7 @@ const SUBNET: &str = "172.31.73.0/24";
 const CONVERT: &str = "quorate.cluster.convert";
 
 /// Hashes of the control-plane node's files that a conversion changes and a rollback restores.
-const LED: &str = "sha256sum /etc/kubernetes/pki/apiserver.crt /etc/kubernetes/*.conf";
+const SWITCHED: &str = "sha256sum /etc/kubernetes/pki/apiserver.crt /etc/kubernetes/*.conf";
 
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
@@ -52,7 +52,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     healthy(stage, file, Duration::from_secs(120))?;
     let api = conversion::api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
     load.finish_unharmed(stage, &part)?;
     nothing_to_do(stage, hosts, CONVERT, file, &names)
@@ -75,7 +75,7 @@ fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
 /// Converts until the old address, still used by an unknown client, blocks the play, then rolls back. The control-plane node then has its original
 /// files.
 fn there_and_back(stage: &mut Stage, hosts: &Bare) -> Result<()> {
-    let before = hosts.run(MASTER, LED)?;
+    let before = hosts.run(FIRST_NODE, SWITCHED)?;
     let safe = stage.directory.join("safe");
     let backup = format!("quorate_convert_backup={}", safe.display());
     let pause = [
@@ -93,7 +93,7 @@ fn there_and_back(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     );
     stage.check(
         "and the master has another certificate by then",
-        hosts.run(MASTER, LED)? != before,
+        hosts.run(FIRST_NODE, SWITCHED)? != before,
     );
     refused(stage, hosts)?;
     let undo = ["-e", "quorate_convert_undo=true"];
@@ -101,7 +101,7 @@ fn there_and_back(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     stage.check("a play takes all that back", undone.status.success());
     stage.check_eq(
         "and the master has the files that it had",
-        &hosts.run(MASTER, LED)?,
+        &hosts.run(FIRST_NODE, SWITCHED)?,
         &before,
     );
     Ok(())
@@ -122,11 +122,11 @@ fn refused(stage: &mut Stage, hosts: &Bare) -> Result<()> {
 }
 
 fn names() -> Vec<&'static str> {
-    let blank = BLANK.iter().map(|(host, _)| *host);
-    MASTERS[..1]
+    let empty = EMPTY_HOSTS.iter().map(|(host, _)| *host);
+    CONTROL_PLANE[..1]
         .iter()
         .copied()
         .chain(WORKERS)
-        .chain(blank)
+        .chain(empty)
         .collect()
 }

@@ -24,7 +24,7 @@ const NAME: &str = "live-packages";
 const SUBNET: &str = "172.31.74.0/24";
 const GATEWAY: [u8; 4] = [172, 31, 74, 1];
 const ENDPOINT: &str = "api.live-packages.internal";
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 const NODES: [&str; 4] = ["cp-1", "cp-2", "cp-3", "w-1"];
 const HOSTS: [(&str, u8); 5] = [
     ("cp-1", 11),
@@ -72,7 +72,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         brought.status.success(),
     );
     let api = Api::of(stage, &file, Some((ENDPOINT, "172.31.74.201")))?;
-    api.whole(stage, &hosts, &MASTERS, &["w-1"])?;
+    api.whole(stage, &hosts, &CONTROL_PLANE, &["w-1"])?;
     api.no_join_secrets(stage)?;
     healthy(stage, &file, Duration::from_secs(60))?;
     for host in NODES {
@@ -90,7 +90,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         subnet: SUBNET,
         hosts: &HOSTS,
         file: &file,
-        blank: &|hosts| distribution(hosts, &repositories),
+        empty: &|hosts| distribution(hosts, &repositories),
         exceptions: host_state::OF_ITS_TIME,
     };
     again.by_apply(stage, &by_plays)
@@ -172,7 +172,7 @@ fn absent(programs: &str) -> String {
 
 /// Check mode reports the missing packages and installs none.
 fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
-    let blank = listings(hosts, names)?;
+    let empty = listings(hosts, names)?;
     let checked = play(stage, ANSIBLE, SITE, &["--check", "--diff"])?;
     stage.check("a play in check mode succeeds", checked.status.success());
     stage.check(
@@ -180,7 +180,7 @@ fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
         said(&checked).contains("packages at 1.35.4-1.1"),
     );
     let looked = listings(hosts, names)?;
-    same(stage, "and changed no file on any host", &looked, &blank);
+    same(stage, "and changed no file on any host", &looked, &empty);
     Ok(())
 }
 

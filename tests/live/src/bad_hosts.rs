@@ -174,13 +174,13 @@ impl Case {
     }
 
     fn logins(&self, stage: &mut Stage) -> Result<()> {
-        let stranger = self
+        let outsider = self
             .file
             .with("stranger.yaml", "user: root", "user: stranger")?;
         self.refused(
             stage,
             "a user who is not let in",
-            &stranger,
+            &outsider,
             5,
             &["refuses the login of stranger", "ssh -v"],
         )?;

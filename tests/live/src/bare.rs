@@ -196,8 +196,8 @@ impl Bare {
     }
 
     /// Removes all network cuts.
-    pub fn mend(&self) -> Result<()> {
-        Ok(self.runtime.block_on(self.cluster.mend_all())?)
+    pub fn heal(&self) -> Result<()> {
+        Ok(self.runtime.block_on(self.cluster.heal_all())?)
     }
 
     /// The directory on this machine with the files that a host has written. Change it only while the host is off.

@@ -9,9 +9,9 @@ use quorate_testkit::conform::Happened;
 
 use crate::{
     Case, bench_convert, bench_orchestrate, bench_snapshot,
+    control_plane_nodes::ControlPlaneNodes,
     judge::{ETCDCTL, leader, members, voters},
     kin::IGNORED,
-    masters::Masters,
     stage::Stage,
 };
 
@@ -93,7 +93,7 @@ pub fn rounds(otherwise: usize) -> Result<usize> {
 fn replace(stage: &mut Stage) -> Result<()> {
     let rounds = rounds(ROUNDS)?;
     let bench = Bench {
-        masters: Masters::begin(stage, NAME, "172.31.68.0/24")?,
+        control_plane_nodes: ControlPlaneNodes::begin(stage, NAME, "172.31.68.0/24")?,
     };
     bench.make_spare(stage)?;
     let mut there = ["cp-1", "cp-2", "cp-3"].map(str::to_owned).to_vec();
@@ -107,20 +107,20 @@ fn replace(stage: &mut Stage) -> Result<()> {
                 stage.tell(NAME, Happened::ByHand);
                 by_hand.push(bench.by_hand(stage, &there, &dead)?);
                 bench.take_spare_back(stage, &there)?;
-                bench.masters.replace(stage, &dead, &next)?;
+                bench.control_plane_nodes.replace(stage, &dead, &next)?;
             } else {
-                bench.masters.replace(stage, &dead, &next)?;
-                by_quorate.push(bench.masters.exchange_s(stage)?);
+                bench.control_plane_nodes.replace(stage, &dead, &next)?;
+                by_quorate.push(bench.control_plane_nodes.exchange_s(stage)?);
             }
             let names: Vec<&str> = there.iter().map(String::as_str).collect();
-            bench.masters.judge(stage, &names)?;
+            bench.control_plane_nodes.judge(stage, &names)?;
             stage.succeed(&[
                 "local",
                 "destroy",
                 &dead,
                 "--yes",
                 "-f",
-                bench.masters.file(),
+                bench.control_plane_nodes.file(),
             ])?;
         }
     }
@@ -139,13 +139,13 @@ fn replace(stage: &mut Stage) -> Result<()> {
 }
 
 struct Bench {
-    masters: Masters,
+    control_plane_nodes: ControlPlaneNodes,
 }
 
 impl Bench {
     /// Boots a host with components and images that belongs to no cluster.
     fn make_spare(&self, stage: &mut Stage) -> Result<()> {
-        let hosts = self.masters.hosts();
+        let hosts = self.control_plane_nodes.hosts();
         hosts.create(SPARE, 90)?;
         let (like, disk) = (hosts.disk("w-1")?, hosts.disk(SPARE)?);
         for path in SETTINGS.iter().filter(|path| like.join(path).exists()) {
@@ -174,27 +174,27 @@ impl Bench {
     /// node as dead, so that neither kind of replacement has to detect that first.
     fn strike(&self, stage: &mut Stage, there: &mut [String], next: &str) -> Result<String> {
         let names: Vec<&str> = there.iter().map(String::as_str).collect();
-        let leading = leader(self.masters.hosts(), &names)?;
+        let leading = leader(self.control_plane_nodes.hosts(), &names)?;
         let dead = names
             .into_iter()
             .find(|one| **one != leading)
             .context("one does not lead")?
             .to_owned();
-        self.masters.hosts().power_off(&dead)?;
+        self.control_plane_nodes.hosts().power_off(&dead)?;
         for one in there.iter_mut().filter(|one| **one == dead) {
             next.clone_into(one);
         }
         let names: Vec<&str> = there.iter().map(String::as_str).collect();
-        self.masters.want(stage, &names)?;
-        self.masters.await_verdict(stage, &dead, next);
+        self.control_plane_nodes.want(stage, &names)?;
+        self.control_plane_nodes.await_verdict(stage, &dead, next);
         Ok(dead)
     }
 
     /// Runs the commands of an experienced administrator, without a pause between them. Returns seconds.
     fn by_hand(&self, stage: &mut Stage, there: &[String], dead: &str) -> Result<f64> {
-        let hosts = self.masters.hosts();
-        let master = self.alive(there)?;
-        let id = members(hosts, master)?
+        let hosts = self.control_plane_nodes.hosts();
+        let control_plane_node = self.alive(there)?;
+        let id = members(hosts, control_plane_node)?
             .into_iter()
             .find(|member| member.name == dead)
             .context("the dead one is a member")?
@@ -202,7 +202,7 @@ impl Bench {
         let address = hosts.address(SPARE)?;
         let began = Instant::now();
         let printed = hosts.run(
-            master,
+            control_plane_node,
             &format!(
                 "export KUBECONFIG=/etc/kubernetes/admin.conf
                  {ETCDCTL} member remove {id} >/dev/null
@@ -220,7 +220,7 @@ impl Bench {
                 printed.trim()
             ),
         )?;
-        let voters = voters(hosts, master)?;
+        let voters = voters(hosts, control_plane_node)?;
         let took_s = began.elapsed().as_secs_f64();
         if voters.len() != 3 || !voters.contains(SPARE) {
             bail!("after kubeadm's join the voters are {voters:?}");
@@ -234,13 +234,13 @@ impl Bench {
         there
             .iter()
             .map(String::as_str)
-            .find(|one| voters(self.masters.hosts(), one).is_ok())
+            .find(|one| voters(self.control_plane_nodes.hosts(), one).is_ok())
             .context("a master answers")
     }
 
     /// Removes the node that kubeadm joined, also with kubeadm.
     fn take_spare_back(&self, stage: &mut Stage, there: &[String]) -> Result<()> {
-        let hosts = self.masters.hosts();
+        let hosts = self.control_plane_nodes.hosts();
         hosts.run(
             SPARE,
             "kubeadm reset -f >/dev/null 2>&1; rm -rf /etc/cni/net.d/*; ip link del cni0 2>/dev/null || true; ip link del flannel.1 2>/dev/null || true",

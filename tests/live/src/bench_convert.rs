@@ -12,7 +12,8 @@ use crate::{
     bench::{self, Figures},
     bring_up::healthy,
     conversion::{
-        MASTERS, STRAGGLER, api, balancer, cluster_file, new_kubeconfig, old_kubeconfig, trusted,
+        ACCEPT_OLD_ADDRESS, CONTROL_PLANE, api, balancer, cluster_file, new_kubeconfig,
+        old_kubeconfig, trusted,
     },
     foreign::{Foreign, Shape, WORKERS},
     load::{Load, STREAMS},
@@ -72,14 +73,21 @@ fn convert(stage: &mut Stage) -> Result<Round> {
     let new = new_kubeconfig(stage, &old, file)?;
     let at_new = Load::start_at(&new, Some(balancer(hosts)?), "quorate-live-new")?;
     let part_new = ("at the new address", at_new.now());
-    stage.succeed(&["convert", "--accept", STRAGGLER, "--yes", "-f", file])?;
+    stage.succeed(&[
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ])?;
     let (seen_old, seen_new) = (
         at_old.finish_measured(stage, part_old)?,
         at_new.finish_measured(stage, part_new)?,
     );
     stages.extend(self::stages(stage, file)?);
     healthy(stage, file, Duration::from_secs(120))?;
-    api(stage, hosts, file, NAME)?.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api(stage, hosts, file, NAME)?.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     Ok(Round {
         seen: [(part_old.0, seen_old), (part_new.0, seen_new)],
         stages,

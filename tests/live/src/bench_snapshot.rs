@@ -17,8 +17,8 @@ use crate::{
     bare::Bare,
     bench::{Figures, rounds},
     continuity::{Ending, beside},
+    control_plane_nodes::ControlPlaneNodes,
     judge::ETCDCTL,
-    masters::Masters,
     programs::{finish_with, shell},
     restore::{NODES, create, destroy},
     stage::{Stage, said},
@@ -53,14 +53,14 @@ const RATIOS: [(&str, &str); 5] = [
 ];
 
 struct Bench {
-    cluster: Masters,
+    cluster: ControlPlaneNodes,
     rows: BTreeMap<String, Vec<f64>>,
 }
 
 /// Runs the benchmark.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let mut bench = Bench {
-        cluster: Masters::begin(stage, NAME, "172.31.84.0/24")?,
+        cluster: ControlPlaneNodes::begin(stage, NAME, "172.31.84.0/24")?,
         rows: BTreeMap::new(),
     };
     let measured = bench.measure(stage);

@@ -9,7 +9,7 @@ use crate::{
     stage::{Stage, said},
 };
 
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
@@ -21,11 +21,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     renewed(stage, &file)?;
 
     // The certificates of all nodes expire while the machines are off, as in a cluster that nobody has used for a year.
-    for host in MASTERS {
+    for host in CONTROL_PLANE {
         issue(stage, &file, host, "1s")?;
         stage.succeed(&["local", "power-off", host, "-f", &file])?;
     }
-    for host in MASTERS {
+    for host in CONTROL_PLANE {
         stage.succeed(&["local", "power-on", host, "-f", &file])?;
     }
     let status = stage.quorate(&["status", "-f", &file])?;
@@ -101,7 +101,7 @@ fn reaches_kubelets(stage: &mut Stage, file: &str, kubeconfig: &Path) -> Result<
     ];
     let pods = stage.kubectl(kubeconfig, &pods)?;
     let pod = pods.lines().next().unwrap_or_default().to_owned();
-    for host in MASTERS {
+    for host in CONTROL_PLANE {
         let read = format!(
             "kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://$(hostname -i | cut -d' ' -f1):6443 -n kube-system logs --tail 1 {pod}"
         );

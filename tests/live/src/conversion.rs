@@ -13,16 +13,16 @@ use serde_json::Value;
 
 use crate::{
     bare::Bare,
-    foreign::{BLANK, Foreign, MASTER, WORKERS},
+    foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, WORKERS},
     judge::{Api, members, voters},
     stage::{Stage, said, tail},
 };
 
 /// The control-plane nodes after the conversion. The first one exists before.
-pub const MASTERS: [&str; 3] = [MASTER, "cp-2", "cp-3"];
+pub const CONTROL_PLANE: [&str; 3] = [FIRST_NODE, "cp-2", "cp-3"];
 
 /// Accepts that clients still use the old address: this machine does.
-pub const STRAGGLER: &str = "old-address-in-use=cp-1";
+pub const ACCEPT_OLD_ADDRESS: &str = "old-address-in-use=cp-1";
 
 /// Pins the SSH host keys of all hosts.
 pub fn trusted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
@@ -64,8 +64,13 @@ impl Before {
         self.unharmed_but(stage, foreign, &["kube-proxy-", "coredns-"])
     }
 
-    /// Like [`Before::unharmed`]. `anew` lists the name prefixes of pods that may be re-created.
-    pub fn unharmed_but(&self, stage: &mut Stage, foreign: &Foreign, anew: &[&str]) -> Result<()> {
+    /// Like [`Before::unharmed`]. `recreated` lists the name prefixes of pods that may be re-created.
+    pub fn unharmed_but(
+        &self,
+        stage: &mut Stage,
+        foreign: &Foreign,
+        recreated: &[&str],
+    ) -> Result<()> {
         let ready: BTreeMap<String, String> = ready_since(foreign)?
             .into_iter()
             .filter(|(node, _)| self.ready.contains_key(node))
@@ -76,14 +81,14 @@ impl Before {
         let mut restarted = BTreeSet::new();
         for (uid, (name, restarts)) in &self.pods {
             match now.get(uid) {
-                None if anew.iter().any(|begin| name.starts_with(begin)) => {}
+                None if recreated.iter().any(|begin| name.starts_with(begin)) => {}
                 None => drop(gone.insert(name)),
                 Some((_, now)) if now != restarts => drop(restarted.insert(name)),
                 Some(_) => {}
             }
         }
         stage.check_eq(
-            &format!("no pod went but those of {anew:?}"),
+            &format!("no pod went but those of {recreated:?}"),
             &gone,
             &BTreeSet::new(),
         );
@@ -115,11 +120,11 @@ pub fn refused(stage: &mut Stage, file: &str, codes: &[&str]) -> Result<String> 
 
 /// Checks that no other control-plane node has joined.
 pub fn alone(stage: &mut Stage, hosts: &Bare) -> Result<()> {
-    let voters = voters(hosts, MASTER)?;
+    let voters = voters(hosts, FIRST_NODE)?;
     stage.check_eq(
         "there is still one member, says etcdctl",
-        &(members(hosts, MASTER)?.len(), voters),
-        &(1, [MASTER.to_owned()].into()),
+        &(members(hosts, FIRST_NODE)?.len(), voters),
+        &(1, [FIRST_NODE.to_owned()].into()),
     );
     Ok(())
 }
@@ -137,7 +142,10 @@ pub fn nothing_to_undo(stage: &mut Stage, file: &str) -> Result<()> {
 /// The kubeconfig of an administrator who continues to use the old address.
 pub fn old_kubeconfig(stage: &Stage, hosts: &Bare) -> Result<PathBuf> {
     let path = stage.directory.join("old.conf");
-    fs::write(&path, hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?)?;
+    fs::write(
+        &path,
+        hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?,
+    )?;
     Ok(path)
 }
 
@@ -168,13 +176,17 @@ pub fn api(stage: &mut Stage, hosts: &Bare, file: &str, name: &str) -> Result<Ap
 
 /// Names of all hosts.
 pub fn names() -> Vec<&'static str> {
-    let blank = BLANK.iter().map(|(host, _)| *host);
-    [MASTER].into_iter().chain(WORKERS).chain(blank).collect()
+    let empty = EMPTY_HOSTS.iter().map(|(host, _)| *host);
+    [FIRST_NODE]
+        .into_iter()
+        .chain(WORKERS)
+        .chain(empty)
+        .collect()
 }
 
 /// Writes the file of the converted cluster: three control-plane nodes behind a load balancer, with the name of [`endpoint`].
 pub fn cluster_file(stage: &Stage, hosts: &Bare, name: &str) -> Result<String> {
-    file_with(stage, hosts, name, &balancer_hosts(hosts)?, &MASTERS)
+    file_with(stage, hosts, name, &balancer_hosts(hosts)?, &CONTROL_PLANE)
 }
 
 /// The load balancer's hosts in the cluster file.
@@ -192,9 +204,9 @@ pub fn file_with(
     hosts: &Bare,
     name: &str,
     balancer: &str,
-    masters: &[&str],
+    control_plane_nodes: &[&str],
 ) -> Result<String> {
-    file_of(stage, hosts, name, balancer, masters, &WORKERS)
+    file_of(stage, hosts, name, balancer, control_plane_nodes, &WORKERS)
 }
 
 /// Like [`file_with`], with these workers.
@@ -203,7 +215,7 @@ pub fn file_of(
     hosts: &Bare,
     name: &str,
     balancer: &str,
-    masters: &[&str],
+    control_plane_nodes: &[&str],
     workers: &[&str],
 ) -> Result<String> {
     let line = |host: &str| -> Result<String> {
@@ -220,7 +232,7 @@ pub fn file_of(
         endpoint(name),
     );
     text += "controlPlane:\n  hosts:\n";
-    for host in masters {
+    for host in control_plane_nodes {
         text += &line(host)?;
     }
     text += "workers:\n  hosts:\n";
@@ -239,7 +251,7 @@ pub fn file_of(
 /// Everything on the hosts and in the cluster that a conversion changes and `--undo` restores.
 pub fn kept(foreign: &Foreign) -> Result<BTreeSet<String>> {
     let mut all = BTreeSet::new();
-    for host in [MASTER].into_iter().chain(WORKERS) {
+    for host in [FIRST_NODE].into_iter().chain(WORKERS) {
         all.extend(files(&foreign.hosts, host)?);
     }
     for (namespace, name, key) in [
@@ -248,7 +260,7 @@ pub fn kept(foreign: &Foreign) -> Result<BTreeSet<String>> {
         ("kube-system", "kube-proxy", "kubeconfig\\.conf"),
         ("kube-public", "cluster-info", "kubeconfig"),
     ] {
-        let text = foreign.on_master(&format!(
+        let text = foreign.on_first_node(&format!(
             "kubectl -n {namespace} get configmap {name} -o jsonpath='{{.data.{key}}}'"
         ))?;
         all.extend(text.lines().map(|line| format!("{name}: {line}")));
@@ -290,7 +302,7 @@ fn pods(foreign: &Foreign) -> Result<BTreeMap<String, (String, u64)>> {
 
 /// Names of the bootstrap tokens and of the Secret with uploaded certificates.
 fn for_joining(foreign: &Foreign) -> Result<BTreeSet<String>> {
-    let names = foreign.on_master("kubectl -n kube-system get secrets -o name")?;
+    let names = foreign.on_first_node("kubectl -n kube-system get secrets -o name")?;
     let joins = |name: &&str| name.contains("bootstrap-token") || name.contains("kubeadm-certs");
     Ok(names.lines().filter(joins).map(str::to_owned).collect())
 }
@@ -313,6 +325,6 @@ fn ready_since(foreign: &Foreign) -> Result<BTreeMap<String, String>> {
 }
 
 fn json(foreign: &Foreign, arguments: &str) -> Result<Value> {
-    let text = foreign.on_master(&format!("kubectl {arguments} -o json"))?;
+    let text = foreign.on_first_node(&format!("kubectl {arguments} -o json"))?;
     serde_json::from_str(&text).context("kubectl prints JSON")
 }

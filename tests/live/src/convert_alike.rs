@@ -9,8 +9,8 @@ use quorate_testkit::conform::Happened;
 use crate::{
     bare::Bare,
     bring_up::healthy,
-    conversion::{MASTERS, api, cluster_file, endpoint, trusted},
-    foreign::{BLANK, Foreign, MASTER, Shape, WORKERS},
+    conversion::{CONTROL_PLANE, api, cluster_file, endpoint, trusted},
+    foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Shape, WORKERS},
     host_state::{self, Exception, OF_ITS_TIME},
     judge::same,
     stage::Stage,
@@ -20,7 +20,7 @@ const NAME: &str = "live-alike";
 const SUBNET: &str = "172.31.72.0/24";
 
 /// Hosts that the owner of the existing cluster installed.
-const OWNERS: &[&str] = &[MASTER, WORKERS[0], WORKERS[1]];
+const OWNERS: &[&str] = &[FIRST_NODE, WORKERS[0], WORKERS[1]];
 
 /// The cluster name and key algorithm that Quorate uses. Other cases cover kubeadm's default name and RSA.
 const CLUSTER: &str = "clusterName: live-alike\nencryptionAlgorithm: ECDSA-P256\n";
@@ -85,27 +85,27 @@ const EXCEPTIONS: &[Exception] = &[
         why: "the cluster's owner lets kubelets run beside swap, and who joins gets that, too",
     },
     Exception {
-        on: &[MASTER],
+        on: &[FIRST_NODE],
         begin: "line /var/lib/kubelet/config.yaml 1 crashLoopBackOff:",
         why: "the first node keeps the kubelet configuration of its owner",
     },
     Exception {
-        on: &[MASTER],
+        on: &[FIRST_NODE],
         begin: "line /var/lib/kubelet/config.yaml 1   maxContainerRestartPeriod:",
         why: "the first node keeps the kubelet configuration of its owner",
     },
     Exception {
-        on: &[MASTER],
+        on: &[FIRST_NODE],
         begin: "flag etcd --initial-cluster-state=new",
         why: "only what was founded with others has a state; etcd reads it at its first start alone",
     },
     Exception {
-        on: &[MASTER],
+        on: &[FIRST_NODE],
         begin: "line /etc/kubernetes/manifests/etcd.yaml 1     - --initial-cluster-state=new",
         why: "only what was founded with others has a state; etcd reads it at its first start alone",
     },
     Exception {
-        on: &MASTERS,
+        on: &CONTROL_PLANE,
         begin: "file /var/lib/quorate/founding.json",
         why: "only what was founded has a founding",
     },
@@ -124,12 +124,12 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     told_by_its_api(stage, hosts, file)?;
     stage.succeed(&["convert", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(120))?;
-    api(stage, hosts, file, NAME)?.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api(stage, hosts, file, NAME)?.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
 
     let names: Vec<&str> = OWNERS
         .iter()
         .copied()
-        .chain(BLANK.map(|(host, _)| host))
+        .chain(EMPTY_HOSTS.map(|(host, _)| host))
         .collect();
     let converted = host_state::taken(hosts, &names)?;
     drop(foreign);
@@ -148,10 +148,13 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 /// that this machine offers by default.
 fn told_by_its_api(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let admin = stage.directory.join("admin.conf");
-    fs::write(&admin, hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?)?;
+    fs::write(
+        &admin,
+        hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?,
+    )?;
     let (admin, written) = (admin.display().to_string(), format!("{file}.via"));
-    let blank = |host: &str| Ok::<_, anyhow::Error>(format!("{host}={}", hosts.address(host)?));
-    let (second, third, balancer) = (blank("cp-2")?, blank("cp-3")?, blank("lb-1")?);
+    let empty = |host: &str| Ok::<_, anyhow::Error>(format!("{host}={}", hosts.address(host)?));
+    let (second, third, balancer) = (empty("cp-2")?, empty("cp-3")?, empty("lb-1")?);
     let endpoint = endpoint(NAME);
     let adopted = stage.quorate(&[
         "adopt",
@@ -198,10 +201,10 @@ fn by_apply(stage: &mut Stage, file: &str, names: &[&str]) -> Result<BTreeSet<St
     stage.tell(NAME, Happened::AllDestroyed);
     let pinned = format!("state/quorate/clusters/{NAME}/known_hosts");
     fs::remove_file(stage.directory.join(pinned))?;
-    let numbers = [(MASTER, 11), (WORKERS[0], 101), (WORKERS[1], 102)];
-    let hosts = Bare::make(stage, NAME, SUBNET, &[&numbers[..], &BLANK].concat())?;
+    let numbers = [(FIRST_NODE, 11), (WORKERS[0], 101), (WORKERS[1], 102)];
+    let hosts = Bare::make(stage, NAME, SUBNET, &[&numbers[..], &EMPTY_HOSTS].concat())?;
     let text = fs::read_to_string(file)?;
-    let key = hosts.identity(MASTER)?.display().to_string();
+    let key = hosts.identity(FIRST_NODE)?.display().to_string();
     anyhow::ensure!(text.contains(&key), "the hosts have another key now");
     // In the converted cluster the owner had installed Flannel, and Quorate does not manage it. Here Quorate installs it.
     let flannel = text.replace("cni: none", "cni: flannel");
@@ -211,7 +214,7 @@ fn by_apply(stage: &mut Stage, file: &str, names: &[&str]) -> Result<BTreeSet<St
     stage.succeed(&["apply", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(120))?;
     api(stage, &hosts, file, NAME)?
-        .whole(stage, &hosts, &MASTERS, &WORKERS)
+        .whole(stage, &hosts, &CONTROL_PLANE, &WORKERS)
         .context("what `quorate apply` made")?;
     host_state::taken(&hosts, names)
 }

@@ -18,8 +18,8 @@ use quorate_testkit::conform::Happened;
 use crate::{
     bare::Bare,
     bring_up::healthy,
-    conversion::{MASTERS, api, cluster_file, endpoint, trusted},
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    conversion::{CONTROL_PLANE, api, cluster_file, endpoint, trusted},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{listings, members, same},
     killed::journals_tell,
     stage::{Stage, said, tail},
@@ -66,7 +66,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
     stage.check(
         "and nothing was changed",
-        hosts.holds(MASTER, "! test -e /var/lib/quorate/conversion"),
+        hosts.holds(FIRST_NODE, "! test -e /var/lib/quorate/conversion"),
     );
     two_operators(stage, hosts, file, &convert)?;
     returned(stage, hosts, file)
@@ -113,7 +113,7 @@ fn returned(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
         );
     }
     healthy(stage, file, Duration::from_secs(120))?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)
 }
 
 /// Another operator, with a separate state directory, starts in the middle of the conversion.
@@ -190,13 +190,13 @@ fn taken_over(
         "and waits in vain for nobody",
         !said(&went_on).contains("waiting: host w-2"),
     );
-    let there = [MASTERS.as_slice(), &[WORKERS[0], "lb-1"]].concat();
+    let there = [CONTROL_PLANE.as_slice(), &[WORKERS[0], "lb-1"]].concat();
     let before = listings(hosts, &there)?;
-    let members_before = members(hosts, MASTER)?;
+    let members_before = members(hosts, FIRST_NODE)?;
     stage.check_eq(
         "there are three members, says etcdctl",
         &members_before.len(),
-        &MASTERS.len(),
+        &CONTROL_PLANE.len(),
     );
     kill(process, Signal::SIGCONT)?;
     let until = Instant::now() + NOTICED_MAX;
@@ -222,7 +222,7 @@ fn taken_over(
     same(stage, "it changed no file on any host", &after, &before);
     stage.check_eq(
         "and no member of etcd",
-        &members(hosts, MASTER)?,
+        &members(hosts, FIRST_NODE)?,
         &members_before,
     );
     Ok(())

@@ -8,10 +8,10 @@ use anyhow::Result;
 use crate::{
     bring_up::healthy,
     conversion::{
-        Before, MASTERS, STRAGGLER, alone, api, cluster_file, kept, nothing_to_undo, refused,
-        trusted,
+        ACCEPT_OLD_ADDRESS, Before, CONTROL_PLANE, alone, api, cluster_file, kept, nothing_to_undo,
+        refused, trusted,
     },
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{members, same},
     killed,
     load::Load,
@@ -27,7 +27,7 @@ const OPERATOR: &str = "172.31.70.1";
 const OLD_NAME: &str = "kube.live-back.internal";
 
 /// The checkpoints at which a conversion can stop.
-const LANDMARKS: [&str; 6] = [
+const CHECKPOINTS: [&str; 6] = [
     "backup",
     "certificate",
     "configuration",
@@ -52,19 +52,19 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     // This machine does not resolve the old name. The certificate also contains the control-plane node's address.
     let old = stage.directory.join("old.conf");
-    let text = hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?;
+    let text = hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?;
     fs::write(
         &old,
-        text.replace(OLD_NAME, &hosts.address(MASTER)?.to_string()),
+        text.replace(OLD_NAME, &hosts.address(FIRST_NODE)?.to_string()),
     )?;
     let load = Load::start_at(&old, None, "quorate-live-old")?;
     let before = Before::look(&foreign)?;
     let back = load.now();
     let was = kept(&foreign)?;
-    for landmark in LANDMARKS {
-        stage.succeed(&["convert", "--pause-after", landmark, "--yes", "-f", file])?;
+    for checkpoint in CHECKPOINTS {
+        stage.succeed(&["convert", "--pause-after", checkpoint, "--yes", "-f", file])?;
         stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
-        let what = format!("taken back after `{landmark}`, everything is as it was");
+        let what = format!("taken back after `{checkpoint}`, everything is as it was");
         same(stage, &what, &kept(&foreign)?, &was);
         before.unharmed(stage, &foreign)?;
     }
@@ -82,7 +82,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let what = "taken back by runs that were killed, everything is as it was";
     same(stage, what, &kept(&foreign)?, &was);
     let through = load.now();
-    let verb = ["convert", "--accept", STRAGGLER, "--yes", "-f", file];
+    let verb = [
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ];
     kills += killed::until_done(stage, &verb)?;
     stage.check(
         &format!("there were at least {KILLS_MIN} kills (seen {kills})"),
@@ -90,7 +97,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
     healthy(stage, file, std::time::Duration::from_secs(120))?;
     let api = api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
     let past = stage.quorate(&["convert", "--undo", "--yes", "-f", file])?;
     stage.check_eq(
@@ -101,8 +108,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.check("and it is said why", said(&past).contains("past-return"));
     stage.check_eq(
         "nobody left etcd, says etcdctl",
-        &members(hosts, MASTER)?.len(),
-        &MASTERS.len(),
+        &members(hosts, FIRST_NODE)?.len(),
+        &CONTROL_PLANE.len(),
     );
     load.finish_unharmed(
         stage,

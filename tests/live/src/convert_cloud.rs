@@ -22,9 +22,9 @@ use quorate_testkit::conform::Happened;
 use crate::{
     bare::Bare,
     bring_up::healthy,
-    conversion::{MASTERS, STRAGGLER, endpoint},
-    convert_ways::{LB, cluster_file, leads_to, server, trusted},
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    conversion::{ACCEPT_OLD_ADDRESS, CONTROL_PLANE, endpoint},
+    convert_ways::{LB, cluster_file, points_to, server, trusted},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{Api, ETCDCTL, members, voters},
     nlb::{balancer_of_its_owner, lead},
     registry::Registry,
@@ -86,7 +86,7 @@ fn shape() -> Shape {
         registration: ", kubeletExtraArgs: [{ name: cloud-provider, value: external }]",
         kubelet: "failSwapOn: true\n".into(),
         everywhere: format!(
-            "{NO_SWAP}[ $(hostname) = {MASTER} ] || sed -i 's/$/ --cloud-provider=external/' /etc/default/kubelet"
+            "{NO_SWAP}[ $(hostname) = {FIRST_NODE} ] || sed -i 's/$/ --cloud-provider=external/' /etc/default/kubelet"
         ),
         before: format!(
             "{CLOUD_CONTROLLER}export HTTPS_PROXY={PROXY} NO_PROXY=127.0.0.1,localhost,{ADDRESS},10.96.0.0/12,10.244.0.0/16"
@@ -100,15 +100,20 @@ fn shape() -> Shape {
 pub fn run(stage: &mut Stage) -> Result<()> {
     let foreign = Foreign::make(stage, NAME, SUBNET, &shape())?;
     let hosts = &foreign.hosts;
-    for host in &MASTERS[1..] {
+    for host in &CONTROL_PLANE[1..] {
         hosts.run(host, NO_SWAP)?;
     }
-    let ca = hosts.run(MASTER, "cat /etc/kubernetes/pki/ca.crt")?;
+    let ca = hosts.run(FIRST_NODE, "cat /etc/kubernetes/pki/ca.crt")?;
     balancer_of_its_owner(stage, hosts, LB, &ca)?;
-    leads_to(hosts, NAME, &[LB])?;
-    let servers = MASTERS
+    points_to(hosts, NAME, &[LB])?;
+    let servers = CONTROL_PLANE
         .iter()
-        .map(|master| Ok(((*master).to_owned(), server(hosts, master)?)))
+        .map(|control_plane_node| {
+            Ok((
+                (*control_plane_node).to_owned(),
+                server(hosts, control_plane_node)?,
+            ))
+        })
         .collect::<Result<BTreeMap<_, _>>>()?;
     lead(hosts, LB, &servers)?;
     let file = &cluster_file(stage, hosts, NAME, "external")?;
@@ -116,14 +121,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     reported_and_fixed(stage, &foreign, file)?;
     let registry = Registry::start(stage, HERE)?;
-    hosts.run(MASTERS[2], &registry.as_mirror())?;
+    hosts.run(CONTROL_PLANE[2], &registry.as_mirror())?;
     slow_line(stage, &foreign, file)?;
     next_day(stage, &foreign, file)?;
     pulled(stage, hosts, &registry)?;
 
     let balancer = hosts.address(LB)?.to_string();
     let api = Api::of(stage, file, Some((&endpoint(NAME), &balancer)))?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     known_to_the_cloud(stage, &foreign)?;
     dns_on_one_node(stage, &foreign, file)?;
     swap_is_back(stage, hosts, file)?;
@@ -133,7 +138,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 /// Creates each problem that prevents a conversion, checks how `adopt` reports it, and fixes it.
 fn reported_and_fixed(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
     let hosts = &foreign.hosts;
-    let [_, second, third] = MASTERS;
+    let [_, second, third] = CONTROL_PLANE;
     let drop = |table: &str, rule: &str| {
         format!(
             "nft add table ip {table}; nft 'add chain ip {table} in {{ type filter hook input priority 0; }}'
@@ -145,7 +150,7 @@ fn reported_and_fixed(stage: &mut Stage, foreign: &Foreign, file: &str) -> Resul
         hosts.run(host, &drop("mtu", "ip length gt 1300"))?;
     }
     hosts.run(second, SWAP)?;
-    foreign.on_master(
+    foreign.on_first_node(
         "cd /etc/kubernetes/manifests; cp kube-scheduler.yaml kube-scheduler.yaml.bak
          sed -i 's/^    - kube-scheduler$/&\\n    - --v=1/' kube-scheduler.yaml.bak",
     )?;
@@ -154,7 +159,7 @@ fn reported_and_fixed(stage: &mut Stage, foreign: &Foreign, file: &str) -> Resul
     for (what, parts) in [
         (
             "a load balancer that drops what the control-plane node sends to itself",
-            &["endpoint-hairpin", MASTER][..],
+            &["endpoint-hairpin", FIRST_NODE][..],
         ),
         (
             "large packets that are lost",
@@ -184,7 +189,7 @@ fn reported_and_fixed(stage: &mut Stage, foreign: &Foreign, file: &str) -> Resul
     }
     hosts.run(second, NO_SWAP)?;
     hosts.run(
-        MASTER,
+        FIRST_NODE,
         "mv /etc/kubernetes/manifests/kube-scheduler.yaml.bak /root/",
     )?;
     asked_directly(stage, foreign, &words)?;
@@ -211,7 +216,7 @@ fn size_that_passes(stage: &mut Stage, hosts: &Bare, words: &str) -> Result<()> 
     let smaller = once.replace("1472", "1200");
     stage.check(
         "the printed command gets no answer, and one with a size that passes",
-        !hosts.holds(MASTERS[1], &once) && hosts.holds(MASTERS[1], &smaller),
+        !hosts.holds(CONTROL_PLANE[1], &once) && hosts.holds(CONTROL_PLANE[1], &smaller),
     );
     Ok(())
 }
@@ -231,7 +236,7 @@ fn asked_directly(stage: &mut Stage, foreign: &Foreign, words: &str) -> Result<(
     for pod in list.split(", ") {
         let manifest = format!("/etc/kubernetes/manifests/{pod}.yaml");
         foreign.hosts.run(
-            MASTER,
+            FIRST_NODE,
             &format!("sed -i '/name: NO_PROXY/{{n;s|value: .*|value: {value}|}}' {manifest}"),
         )?;
         let running = format!(
@@ -241,8 +246,8 @@ fn asked_directly(stage: &mut Stage, foreign: &Foreign, words: &str) -> Result<(
             &format!("{pod} runs with it"),
             Duration::from_secs(90),
             |_| {
-                foreign.hosts.holds(MASTER, &running)
-                    && foreign.on_master("kubectl get --raw /readyz").is_ok()
+                foreign.hosts.holds(FIRST_NODE, &running)
+                    && foreign.on_first_node("kubectl get --raw /readyz").is_ok()
             },
         );
     }
@@ -250,9 +255,10 @@ fn asked_directly(stage: &mut Stage, foreign: &Foreign, words: &str) -> Result<(
         .split('`')
         .find(|part| part.starts_with("kubectl -n kube-system set env"))
         .context("there is a command for kube-proxy")?;
-    foreign.on_master(command)?;
-    foreign
-        .on_master("kubectl -n kube-system rollout status daemonset/kube-proxy --timeout=120s")?;
+    foreign.on_first_node(command)?;
+    foreign.on_first_node(
+        "kubectl -n kube-system rollout status daemonset/kube-proxy --timeout=120s",
+    )?;
     Ok(())
 }
 
@@ -261,19 +267,26 @@ fn asked_directly(stage: &mut Stage, foreign: &Foreign, words: &str) -> Result<(
 fn slow_line(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
     let hosts = &foreign.hosts;
     hosts.run(
-        MASTER,
+        FIRST_NODE,
         &format!(
             "for n in $(seq {DATA_MB}); do head -c 750000 /dev/urandom | base64 -w0 | {ETCDCTL} put /filler/$n >/dev/null; done"
         ),
     )?;
     let device = format!(
         "$(ip -o route get {} | sed 's/.* dev \\([^ ]*\\).*/\\1/')",
-        hosts.address(MASTERS[1])?
+        hosts.address(CONTROL_PLANE[1])?
     );
     let path = stage.directory.join("slow.log");
     let log = fs::File::create(&path)?;
     let mut run = stage
-        .command(&["convert", "--accept", STRAGGLER, "--yes", "-f", file])
+        .command(&[
+            "convert",
+            "--accept",
+            ACCEPT_OLD_ADDRESS,
+            "--yes",
+            "-f",
+            file,
+        ])
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()?;
@@ -288,12 +301,12 @@ fn slow_line(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
             run.wait()?;
             bail!("the third node did not become a learner: {ended:?}");
         }
-        let all = members(hosts, MASTER).unwrap_or_default();
+        let all = members(hosts, FIRST_NODE).unwrap_or_default();
         let learns = all.iter().any(|member| member.learner);
         match (learns, all.len(), slow_since) {
             (true, 2, None) => {
                 hosts.run(
-                    MASTER,
+                    FIRST_NODE,
                     &format!("tc qdisc add dev {device} root tbf {LINE}"),
                 )?;
                 slow_since = Some(Instant::now());
@@ -301,7 +314,7 @@ fn slow_line(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
             (false, 2, Some(since)) if !fast_again => {
                 fast_again = true;
                 hosts.run(
-                    MASTER,
+                    FIRST_NODE,
                     &format!("tc qdisc del dev {device} root 2>/dev/null || true"),
                 )?;
                 stage.say(&format!(
@@ -326,25 +339,32 @@ fn slow_line(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
 
 /// Continues the conversion after bootstrap tokens and uploaded certificates have expired.
 fn next_day(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
-    foreign.on_master(
+    foreign.on_first_node(
         "kubectl -n kube-system delete secret --field-selector type=bootstrap.kubernetes.io/token
          kubectl -n kube-system delete secret kubeadm-certs --ignore-not-found",
     )?;
-    let verb = ["convert", "--accept", STRAGGLER, "--yes", "-f", file];
+    let verb = [
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ];
     stage.succeed(&verb)?;
     healthy(stage, file, Duration::from_secs(120))?;
-    let all = voters(&foreign.hosts, MASTER)?;
+    let all = voters(&foreign.hosts, FIRST_NODE)?;
     stage.check_eq(
         "continued the next day, three members vote",
         &all,
-        &MASTERS.map(str::to_owned).into(),
+        &CONTROL_PLANE.map(str::to_owned).into(),
     );
     Ok(())
 }
 
 /// Checks that the node with a registry pulled its images, and that the other one got the same images from the first node.
 fn pulled(stage: &mut Stage, hosts: &Bare, registry: &Registry) -> Result<()> {
-    let [first, second, third] = MASTERS;
+    let [first, second, third] = CONTROL_PLANE;
     let by = |host| Ok::<_, anyhow::Error>(registry.pulled_by(hosts.address(host)?));
     stage.check_eq(
         "the second new node pulled the images of the control plane, and the first one has no registry",
@@ -372,28 +392,28 @@ fn pulled(stage: &mut Stage, hosts: &Bare, registry: &Registry) -> Result<()> {
 
 /// Checks that every node has a provider ID. The cloud's controller would have deleted a node whose kubelet runs without `--cloud-provider=external`.
 fn known_to_the_cloud(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
-    let nodes = foreign.on_master(
+    let nodes = foreign.on_first_node(
         "kubectl get nodes -o jsonpath='{range .items[*]}{.spec.providerID}{\"\\n\"}{end}'",
     )?;
     let known = nodes.lines().filter(|id| id.starts_with("cloud:///"));
     stage.check_eq(
         "the cloud's controller knows every node",
         &known.count(),
-        &(MASTERS.len() + WORKERS.len()),
+        &(CONTROL_PLANE.len() + WORKERS.len()),
     );
     Ok(())
 }
 
 /// Moves both pods of cluster DNS to one node, as after the loss of a node. `status` reports it, and `apply` spreads them again.
 fn dns_on_one_node(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
-    let others = [MASTERS[0], MASTERS[2], WORKERS[0], WORKERS[1]].join(" ");
-    foreign.on_master(&format!(
+    let others = [CONTROL_PLANE[0], CONTROL_PLANE[2], WORKERS[0], WORKERS[1]].join(" ");
+    foreign.on_first_node(&format!(
         "kubectl taint node {} node-role.kubernetes.io/control-plane- || true
          kubectl cordon {others}
          kubectl -n kube-system rollout restart deployment coredns
          kubectl -n kube-system rollout status deployment coredns --timeout=90s
          kubectl uncordon {others}",
-        MASTERS[1]
+        CONTROL_PLANE[1]
     ))?;
     let words = said(&stage.quorate(&["status", "-f", file])?);
     stage.check(
@@ -404,7 +424,7 @@ fn dns_on_one_node(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<(
     );
     stage.say(&tail(&words, 12));
     stage.succeed(&["apply", "--yes", "-f", file])?;
-    let nodes = foreign.on_master(
+    let nodes = foreign.on_first_node(
         "kubectl -n kube-system get pods -l k8s-app=kube-dns --field-selector status.phase=Running \
          -o jsonpath='{range .items[*]}{.spec.nodeName}{\"\\n\"}{end}' | sort -u",
     )?;
@@ -414,7 +434,7 @@ fn dns_on_one_node(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<(
 
 /// Swap is active again, as after a reboot, and the kubelet does not start.
 fn swap_is_back(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    let last = MASTERS[2];
+    let last = CONTROL_PLANE[2];
     hosts.run(last, &format!("{SWAP}; systemctl restart kubelet"))?;
     stage.wait(
         "`quorate status` tells why the kubelet does not run",
@@ -432,8 +452,8 @@ fn swap_is_back(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
 /// The load balancer forwards to every API server that accepts connections, and one of them no longer responds.
 fn only_an_open_port(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let mut to = Vec::new();
-    for (number, master) in MASTERS.iter().enumerate() {
-        to.push(format!("{number} : {}", hosts.address(master)?));
+    for (number, control_plane_node) in CONTROL_PLANE.iter().enumerate() {
+        to.push(format!("{number} : {}", hosts.address(control_plane_node)?));
     }
     hosts.run(
         LB,
@@ -446,7 +466,7 @@ fn only_an_open_port(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> 
             to.join(", ")
         ),
     )?;
-    let hung = MASTERS[1];
+    let hung = CONTROL_PLANE[1];
     hosts.run(hung, "pkill -STOP -x kube-apiserver")?;
     let status = stage.quorate(&["status", "-f", file])?;
     let words = said(&status);

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::{
     bring_up::healthy,
     conversion::{cluster_file, old_kubeconfig, trusted},
-    foreign::{Foreign, MASTER, Shape, WORKERS, official},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS, official},
     stage::{Stage, said},
 };
 
@@ -33,7 +33,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     )?;
 
     let kubeconfig = old_kubeconfig(stage, hosts)?;
-    let old = format!("https://{}:6443", hosts.address(MASTER)?);
+    let old = format!("https://{}:6443", hosts.address(FIRST_NODE)?);
     tokio::runtime::Runtime::new()?.block_on(async {
         let client = Client::new(&Kubeconfig::load(&kubeconfig)?, None)?;
         create_many(&client, SECRETS, 10_000, |n| secret(&format!("s{n}"), &"x".repeat(1000))).await?;
@@ -121,7 +121,7 @@ fn definition(number: usize) -> Value {
 /// Runs on the new control-plane nodes and on the worker that has its image.
 fn agent() -> Value {
     let labels = json!({ "app": "agent" });
-    let elsewhere = json!({ "key": "kubernetes.io/hostname", "operator": "NotIn", "values": [MASTER, WORKERS[0]] });
+    let elsewhere = json!({ "key": "kubernetes.io/hostname", "operator": "NotIn", "values": [FIRST_NODE, WORKERS[0]] });
     json!({
         "apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": { "name": "agent" },
         "spec": { "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": {

@@ -17,22 +17,22 @@ use crate::{
 const NAME: &str = "live-names";
 const SUBNET: &str = "172.31.81.0/24";
 
-const MASTERS: [&str; 3] = ["cp-1.example.org", "cp-2.example.org", "cp-3.example.org"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1.example.org", "cp-2.example.org", "cp-3.example.org"];
 const WORKERS: [&str; 2] = ["w-1", "ip-172-31-81-102.eu-central-1.compute.internal"];
 const LB: &str = "lb-1";
 
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let names = Names {
-        master: (MASTERS[0], 11),
+        control_plane_node: (CONTROL_PLANE[0], 11),
         workers: vec![(WORKERS[0], 101), (WORKERS[1], 102)],
-        blank: vec![(MASTERS[1], 12), (MASTERS[2], 13), (LB, 201)],
+        empty: vec![(CONTROL_PLANE[1], 12), (CONTROL_PLANE[2], 13), (LB, 201)],
     };
     let foreign = Foreign::make_of(stage, NAME, SUBNET, names, &Shape::default())?;
     let hosts = &foreign.hosts;
     let balancer = balancer_hosts(hosts)?;
-    let file = &file_of(stage, hosts, NAME, &balancer, &MASTERS, &WORKERS)?;
-    let all = [&MASTERS[..], &WORKERS, &[LB]].concat();
+    let file = &file_of(stage, hosts, NAME, &balancer, &CONTROL_PLANE, &WORKERS)?;
+    let all = [&CONTROL_PLANE[..], &WORKERS, &[LB]].concat();
     pinned(stage, hosts, file, &all)?;
     left_out(stage, file)?;
 
@@ -40,13 +40,13 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["convert", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(120))?;
     let api = api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
     from_its_backup(stage, &api, file)?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
 
-    hosts.power_off(MASTERS[0])?;
-    api.misses(stage, MASTERS[0]);
+    hosts.power_off(CONTROL_PLANE[0])?;
+    api.misses(stage, CONTROL_PLANE[0]);
     stage.check(
         "both workers are Ready without the first master",
         WORKERS

@@ -13,8 +13,8 @@ use serde_json::Value;
 use crate::{
     bare::Bare,
     bring_up::healthy,
-    conversion::{Before, MASTERS, api, cluster_file, refused, trusted},
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    conversion::{Before, CONTROL_PLANE, api, cluster_file, refused, trusted},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{ETCDCTL, members},
     killed,
     stage::{Stage, said},
@@ -24,7 +24,7 @@ use crate::{
 const NAME: &str = "live-odd";
 const SUBNET: &str = "172.31.71.0/24";
 /// Accepts the client that is known to use the old address.
-const STRAGGLER: &str = "old-address-in-use=w-2";
+const ACCEPT_OLD_ADDRESS: &str = "old-address-in-use=w-2";
 
 /// Accepts the Secret from which that client reads it.
 const STORED: &str = "old-address-stored=cp-1";
@@ -135,20 +135,20 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     legacy_client(stage, &foreign)?;
     let file = &cluster_file(stage, hosts, NAME)?;
     trusted(stage, hosts, file)?;
-    mended_as_it_is_said(stage, &foreign, file)?;
+    fixed_as_advised(stage, &foreign, file)?;
     // The kubelet notices an edited manifest at its next check, and re-creates the pod.
     stage.wait(
         "the scheduler runs as its manifest was edited",
         Duration::from_secs(120),
         |_| {
-            foreign.on_master(SCHEDULER).is_ok_and(|pod| {
+            foreign.on_first_node(SCHEDULER).is_ok_and(|pod| {
                 pod.contains("--profiling=false") && pod.trim_end().ends_with("True")
             })
         },
     );
     let before = Before::look(&foreign)?;
 
-    like_the_master_first(stage, &foreign, file)?;
+    like_the_control_plane_node_first(stage, &foreign, file)?;
     let legacy = legacy(&foreign)?;
     let words = refused(stage, file, &["old-address-in-use"])?;
     stage.check(
@@ -162,7 +162,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
 
     let verb = [
-        "convert", "--accept", STRAGGLER, "--accept", STORED, "--yes", "-f", file,
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--accept",
+        STORED,
+        "--yes",
+        "-f",
+        file,
     ];
     killed::when_learner(stage, hosts, &verb)?;
     hosts.run(
@@ -170,7 +177,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "for n in $(seq 100); do pgrep '^quorate-' >/dev/null || break; sleep 0.2; done; kubeadm reset -f >/dev/null 2>&1",
     )?;
     stage.tell(NAME, Happened::ByHand);
-    let left = members(hosts, MASTER)?;
+    let left = members(hosts, FIRST_NODE)?;
     stage.check_eq(
         "`kubeadm reset` of the broken joiner leaves its member, says etcdctl",
         &left.iter().filter(|member| member.learner).count(),
@@ -179,14 +186,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["repair", "--yes", "-f", file])?;
     stage.check_eq(
         "`quorate repair` takes it back",
-        &members(hosts, MASTER)?.len(),
+        &members(hosts, FIRST_NODE)?.len(),
         &1,
     );
     stage.succeed(&verb)?;
 
     healthy(stage, file, Duration::from_secs(120))?;
     let api = api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
     encrypted_alike(stage, hosts)?;
     let applied = stage.succeed(&["apply", "--yes", "-f", file])?;
@@ -202,14 +209,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 }
 
 /// Fixes each finding of `quorate adopt` as its text says, until none is left.
-fn mended_as_it_is_said(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
+fn fixed_as_advised(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
     for _ in 0..4 {
         let looked = stage.json(&["adopt", file, "-o", "json"])?;
         if looked["verdict"] == "ready" {
             break;
         }
         let findings = looked["findings"].as_array().context("it lists findings")?;
-        let mut mended = false;
+        let mut healed = false;
         for finding in findings {
             let text = finding.to_string();
             stage.say(&format!("        {text}"));
@@ -217,17 +224,17 @@ fn mended_as_it_is_said(stage: &mut Stage, foreign: &Foreign, file: &str) -> Res
                 let command = rest.split('`').next().unwrap_or_default();
                 foreign
                     .hosts
-                    .run(MASTER, &format!("{ETCDCTL} member update {command}"))?;
-                mended = true;
+                    .run(FIRST_NODE, &format!("{ETCDCTL} member update {command}"))?;
+                healed = true;
             }
             if text.contains("etcd.local.extraArgs") {
-                foreign.on_master(&format!(
+                foreign.on_first_node(&format!(
                     "sed -i -e '/^    extraArgs:$/d' -e '/^      initial-/d' /root/older.yaml\n{UPLOAD}"
                 ))?;
-                mended = true;
+                healed = true;
             }
         }
-        if !mended {
+        if !healed {
             break;
         }
     }
@@ -250,7 +257,7 @@ const SCHEDULER: &str = r#"kubectl get pod -n kube-system kube-scheduler-cp-1 -o
 fn legacy_client(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
     stage.wait("the straggler's pod runs", Duration::from_secs(60), |_| {
         foreign
-            .on_master("kubectl get pod legacy --no-headers")
+            .on_first_node("kubectl get pod legacy --no-headers")
             .is_ok_and(|line| line.contains("1/1"))
     });
     foreign.hosts.run(
@@ -262,13 +269,17 @@ fn legacy_client(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
 
 /// The IP address of the pod that uses the old address.
 fn legacy(foreign: &Foreign) -> Result<String> {
-    let address = foreign.on_master("kubectl get pod legacy -o jsonpath='{.status.podIP}'")?;
+    let address = foreign.on_first_node("kubectl get pod legacy -o jsonpath='{.status.podIP}'")?;
     Ok(address.trim().to_owned())
 }
 
 /// Before anything is changed, `convert` reports how joining nodes would differ from the first one: they lack two files, and a flag that is not in
 /// kubeadm's configuration. Fixes both.
-fn like_the_master_first(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
+fn like_the_control_plane_node_first(
+    stage: &mut Stage,
+    foreign: &Foreign,
+    file: &str,
+) -> Result<()> {
     let hosts = &foreign.hosts;
     let words = refused(stage, file, &["joiner-differs"])?;
     for name in FILES.into_iter().chain(["--profiling"]) {
@@ -279,20 +290,20 @@ fn like_the_master_first(stage: &mut Stage, foreign: &Foreign, file: &str) -> Re
     }
     stage.check(
         "and nothing was kept yet, because nothing was changed",
-        hosts.holds(MASTER, "! test -e /var/lib/quorate/conversion"),
+        hosts.holds(FIRST_NODE, "! test -e /var/lib/quorate/conversion"),
     );
-    for joiner in &MASTERS[1..] {
-        hosts.run(joiner, "mkdir -p /etc/kubernetes")?;
+    for joining_node in &CONTROL_PLANE[1..] {
+        hosts.run(joining_node, "mkdir -p /etc/kubernetes")?;
         for name in FILES {
             let path = format!("/etc/kubernetes/{name}");
-            let text = hosts.run(MASTER, &format!("cat {path}"))?;
+            let text = hosts.run(FIRST_NODE, &format!("cat {path}"))?;
             hosts.run(
-                joiner,
+                joining_node,
                 &format!("umask 077; cat >{path} <<'END'\n{text}END"),
             )?;
         }
     }
-    foreign.on_master(&format!(
+    foreign.on_first_node(&format!(
         "sed -i 's/^scheduler: .*/scheduler: {{ extraArgs: {{ profiling: \"false\" }} }}/' /root/older.yaml\n{UPLOAD}"
     ))?;
     stage.tell(NAME, Happened::ByHand);
@@ -302,21 +313,21 @@ fn like_the_master_first(stage: &mut Stage, foreign: &Foreign, file: &str) -> Re
 /// Checks that each new node can read a Secret that the first control-plane node encrypted.
 fn encrypted_alike(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let stored = hosts.run(
-        MASTER,
+        FIRST_NODE,
         &format!("{ETCDCTL} get /registry/secrets/default/legacy-kubeconfig | head -c 200 | tr -d '\\000'"),
     )?;
     stage.check(
         "Secrets are encrypted in etcd",
         stored.contains("k8s:enc:aescbc:v1:one"),
     );
-    for joined in &MASTERS[1..] {
+    for joined in &CONTROL_PLANE[1..] {
         let read = hosts.run(
             joined,
             "kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://$(hostname -I | cut -d' ' -f1):6443 \
              get secret legacy-kubeconfig -o jsonpath='{.data.config}' | base64 -d",
         );
         stage.check(
-            &format!("{joined} reads what {MASTER} encrypted"),
+            &format!("{joined} reads what {FIRST_NODE} encrypted"),
             read.is_ok_and(|text| text.contains(ADDRESS)),
         );
     }

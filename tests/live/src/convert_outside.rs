@@ -14,9 +14,11 @@ use quorate_testkit::conform::Happened;
 use crate::{
     bare::Bare,
     bring_up::healthy,
-    conversion::{Before, MASTERS, STRAGGLER, endpoint, new_kubeconfig, old_kubeconfig},
-    convert_ways::{LB, cluster_file, leads_to, server, trusted},
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    conversion::{
+        ACCEPT_OLD_ADDRESS, Before, CONTROL_PLANE, endpoint, new_kubeconfig, old_kubeconfig,
+    },
+    convert_ways::{LB, cluster_file, points_to, server, trusted},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::Api,
     load::Load,
     nlb::{balancer_of_its_owner, lead},
@@ -35,7 +37,7 @@ struct Outside<'a> {
     kind: &'static str,
     hosts: &'a Bare,
     /// Directs clients to these control-plane nodes.
-    lead_to: fn(&Bare, &[&str]) -> Result<()>,
+    point_to: fn(&Bare, &[&str]) -> Result<()>,
     /// The control-plane nodes to which clients are directed before the conversion. A load balancer that checks `/readyz` may already include the new
     /// ones.
     before: &'static [&'static str],
@@ -50,20 +52,25 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     {
         let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
         let hosts = &foreign.hosts;
-        let ca = hosts.run(MASTER, "cat /etc/kubernetes/pki/ca.crt")?;
+        let ca = hosts.run(FIRST_NODE, "cat /etc/kubernetes/pki/ca.crt")?;
         balancer_of_its_owner(stage, hosts, LB, &ca)?;
-        leads_to(hosts, NAME, &[LB])?;
+        points_to(hosts, NAME, &[LB])?;
         let outside = Outside {
             kind: "external",
             hosts,
-            lead_to: |hosts, masters| {
-                let servers = masters
+            point_to: |hosts, control_plane_nodes| {
+                let servers = control_plane_nodes
                     .iter()
-                    .map(|master| Ok(((*master).to_owned(), server(hosts, master)?)))
+                    .map(|control_plane_node| {
+                        Ok((
+                            (*control_plane_node).to_owned(),
+                            server(hosts, control_plane_node)?,
+                        ))
+                    })
                     .collect::<Result<BTreeMap<_, _>>>()?;
                 lead(hosts, LB, &servers)
             },
-            before: &MASTERS,
+            before: &CONTROL_PLANE,
             ends_with: 0,
             answers: server(hosts, LB)?,
         };
@@ -79,8 +86,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let outside = Outside {
         kind: "dns",
         hosts,
-        lead_to: |hosts, masters| leads_to(hosts, NAME, masters),
-        before: &[MASTER],
+        point_to: |hosts, control_plane_nodes| points_to(hosts, NAME, control_plane_nodes),
+        before: &[FIRST_NODE],
         ends_with: 10,
         answers: server(hosts, "cp-2")?,
     };
@@ -89,7 +96,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
 fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> Result<()> {
     let (kind, hosts) = (outside.kind, outside.hosts);
-    (outside.lead_to)(hosts, outside.before)?;
+    (outside.point_to)(hosts, outside.before)?;
     let file = &cluster_file(stage, hosts, NAME, kind)?;
     trusted(stage, hosts, file)?;
     let old = old_kubeconfig(stage, hosts)?;
@@ -97,7 +104,14 @@ fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> R
     let at_old = Load::start_at(&old, None, "quorate-live-old")?;
     let converts = format!("{kind}: conversion, at the old address");
     let part = [(converts.as_str(), at_old.now())];
-    let accepted = ["convert", "--accept", STRAGGLER, "--yes", "-f", file];
+    let accepted = [
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ];
     let converted = stage.quorate(&accepted)?;
     let ended = converted.status.code();
     stage.check_eq(
@@ -105,19 +119,21 @@ fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> R
         &ended,
         &Some(outside.ends_with),
     );
-    if outside.before != MASTERS {
+    if outside.before != CONTROL_PLANE {
         let words = said(&converted);
         stage.check(
             &format!("{kind}: the masters to which nobody is led yet are named"),
-            MASTERS[1..].iter().all(|master| words.contains(master)),
+            CONTROL_PLANE[1..]
+                .iter()
+                .all(|control_plane_node| words.contains(control_plane_node)),
         );
-        (outside.lead_to)(hosts, &MASTERS)?;
+        (outside.point_to)(hosts, &CONTROL_PLANE)?;
     }
 
     healthy(stage, file, Duration::from_secs(120))?;
     let address = outside.answers.ip().to_string();
     let api = Api::of(stage, file, Some((&endpoint(NAME), &address)))?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, foreign)?;
     for verb in [&accepted[..], &["apply", "--yes", "-f", file]] {
         let again = stage.succeed(verb)?;
@@ -132,14 +148,17 @@ fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> R
     let load = Load::start_at(&new, Some(outside.answers), "quorate-live-lost")?;
     let loses = format!("{kind}: the first master loses power");
     let lost = [(loses.as_str(), load.now())];
-    hosts.power_off(MASTER)?;
+    hosts.power_off(FIRST_NODE)?;
     let began = Instant::now();
     stage.wait(
         &format!("{kind}: the first master is missed by the others"),
         Duration::from_secs(120),
-        |stage| api.ready(stage).is_ok_and(|ready| !ready.contains(MASTER)),
+        |stage| {
+            api.ready(stage)
+                .is_ok_and(|ready| !ready.contains(FIRST_NODE))
+        },
     );
-    let others: BTreeSet<String> = MASTERS[1..]
+    let others: BTreeSet<String> = CONTROL_PLANE[1..]
         .iter()
         .chain(&WORKERS)
         .map(|host| (*host).to_owned())
@@ -152,7 +171,7 @@ fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> R
     let status = stage.quorate(&["status", "-f", file])?;
     stage.check_eq(
         &format!("{kind}: `quorate status` tells of the loss"),
-        &(status.status.code(), said(&status).contains(MASTER)),
+        &(status.status.code(), said(&status).contains(FIRST_NODE)),
         &(Some(10), true),
     );
     load.finish(stage, &lost)

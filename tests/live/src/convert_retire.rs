@@ -7,9 +7,10 @@ use anyhow::Result;
 
 use crate::{
     conversion::{
-        MASTERS, STRAGGLER, api, balancer, cluster_file, new_kubeconfig, old_kubeconfig, trusted,
+        ACCEPT_OLD_ADDRESS, CONTROL_PLANE, api, balancer, cluster_file, new_kubeconfig,
+        old_kubeconfig, trusted,
     },
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     load::Load,
     stage::{Stage, said, tail},
 };
@@ -41,7 +42,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     names(stage, "and it says so", &said(&early), &["not-convertible"]);
     let at_old = Load::start_at(old, None, "quorate-live-old")?;
     let part_old = [("a client at the old address", at_old.now())];
-    stage.succeed(&["convert", "--accept", STRAGGLER, "--yes", "-f", file])?;
+    stage.succeed(&[
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ])?;
     let api = api(stage, hosts, file, NAME)?;
     let new = &new_kubeconfig(stage, old, file)?;
 
@@ -53,7 +61,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     load.finish_unharmed(stage, &parts)?;
     power_comes_back(stage, &foreign, old, |stage| {
         api.ready(stage).is_ok_and(|ready| {
-            let all = MASTERS.iter().chain(&WORKERS);
+            let all = CONTROL_PLANE.iter().chain(&WORKERS);
             ready == all.map(|node| (*node).to_owned()).collect::<BTreeSet<_>>()
         })
     })?;
@@ -63,7 +71,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&keep(file))?;
     stage.check("taken back, everybody is let in again", comes(stage, old));
     let left = hosts.run(
-        MASTER,
+        FIRST_NODE,
 "(nft list tables; ls /etc/systemd/system /var/lib/quorate) | grep -E 'quorate-old|old-address' || true",
     )?;
     stage.check_eq("and nothing of the rule is left", &left.trim(), &"");
@@ -155,19 +163,19 @@ fn retires(stage: &mut Stage, foreign: &Foreign, file: &str, old: &Path) -> Resu
     );
     // Start the unit as at boot, on a control-plane node without the rules.
     foreign.hosts.run(
-        MASTER,
+        FIRST_NODE,
         "nft delete table ip quorate-old-address && systemctl restart quorate-old-address",
     )?;
     stage.check("also after the rules were loaded anew", !comes(stage, old));
-    let address = foreign.hosts.address(MASTER)?;
-    for host in MASTERS.into_iter().chain(WORKERS).chain(["lb-1"]) {
+    let address = foreign.hosts.address(FIRST_NODE)?;
+    for host in CONTROL_PLANE.into_iter().chain(WORKERS).chain(["lb-1"]) {
         let answers = foreign.hosts.run(
             host,
             &format!("curl -sk --max-time 10 https://{address}:6443/livez"),
         )?;
         stage.check_eq(&format!("{host} still reaches it"), &answers.trim(), &"ok");
     }
-    let ready = foreign.on_master("kubectl get nodes --no-headers | grep -cw Ready")?;
+    let ready = foreign.on_first_node("kubectl get nodes --no-headers | grep -cw Ready")?;
     stage.check_eq("every node is Ready", &ready.trim(), &"5");
     Ok(())
 }
@@ -179,14 +187,14 @@ fn power_comes_back(
     old: &Path,
     ready: impl FnMut(&Stage) -> bool,
 ) -> Result<()> {
-    foreign.hosts.power_off(MASTER)?;
-    foreign.hosts.power_on(MASTER)?;
+    foreign.hosts.power_off(FIRST_NODE)?;
+    foreign.hosts.power_on(FIRST_NODE)?;
     stage.wait(
         "the master serves after a loss of power",
         Duration::from_secs(120),
         |_| {
             let serves = "curl -sk --max-time 5 https://127.0.0.1:6443/readyz | grep -qx ok";
-            foreign.hosts.holds(MASTER, serves)
+            foreign.hosts.holds(FIRST_NODE, serves)
         },
     );
     stage.check("and others are refused there still", !comes(stage, old));

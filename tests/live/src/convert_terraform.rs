@@ -45,9 +45,9 @@ const HERE: Ipv4Addr = Ipv4Addr::new(172, 31, 80, 1);
 const LB: (&str, u8) = ("lb-1", 201);
 
 /// The machine names of the guide's repository.
-const MASTER: &str = "k8s-master";
+const FIRST_NODE: &str = "k8s-master";
 const WORKER: &str = "k8s-worker";
-const MASTERS: [&str; 3] = [MASTER, "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = [FIRST_NODE, "cp-2", "cp-3"];
 
 /// The SSH user of every machine in the guide's cluster file.
 const USER: &str = "admin";
@@ -55,7 +55,8 @@ const USER: &str = "admin";
 /// Addresses of the machines in the original repository.
 #[derive(Deserialize)]
 struct Was {
-    master: Ipv4Addr,
+    #[serde(rename = "master")]
+    control_plane_node: Ipv4Addr,
     worker: Ipv4Addr,
 }
 
@@ -74,14 +75,15 @@ struct Adopted {
 #[derive(Deserialize)]
 struct Told {
     endpoint: Endpoint,
-    masters: Vec<Machine>,
+    #[serde(rename = "masters")]
+    control_plane_nodes: Vec<Machine>,
     workers: Vec<Machine>,
 }
 
 impl Told {
-    fn instance(&self, master: &str) -> Result<&str> {
-        let mut masters = self.masters.iter();
-        let found = masters.find(|machine| machine.name == master);
+    fn instance(&self, control_plane_node: &str) -> Result<&str> {
+        let mut control_plane_nodes = self.control_plane_nodes.iter();
+        let found = control_plane_nodes.find(|machine| machine.name == control_plane_node);
         Ok(&found.context("Terraform made it")?.instance_id)
     }
 }
@@ -118,16 +120,19 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let mut repository = Repository::begin(SUBNET)?;
     let was: Was = repository.step(stage, "the repository as it was is applied")?;
     let names = Names {
-        master: (MASTER, last(was.master)),
+        control_plane_node: (FIRST_NODE, last(was.control_plane_node)),
         workers: vec![(WORKER, last(was.worker))],
-        blank: vec![LB],
+        empty: vec![LB],
     };
     let foreign = Foreign::make_of(stage, NAME, SUBNET, names, &Shape::default())?;
     let hosts = &foreign.hosts;
-    let ca = hosts.run(MASTER, "cat /etc/kubernetes/pki/ca.crt")?;
+    let ca = hosts.run(FIRST_NODE, "cat /etc/kubernetes/pki/ca.crt")?;
     balancer_of_its_owner(stage, hosts, LB.0, &ca)?;
     let old = stage.directory.join("old.conf");
-    fs::write(&old, hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?)?;
+    fs::write(
+        &old,
+        hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?,
+    )?;
     let before = Before::look(&foreign)?;
     let at_old = Load::start_at(&old, None, "quorate-live-old")?;
     let adopts = at_old.now();
@@ -142,7 +147,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let key = reached(stage, hosts, &told.endpoint.host)?;
 
     let servers: BTreeMap<String, SocketAddr> = told
-        .masters
+        .control_plane_nodes
         .iter()
         .map(|machine| (machine.instance_id.clone(), api_of(machine.address)))
         .collect();
@@ -161,7 +166,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let lb = lb.to_string();
     healthy(stage, file, Duration::from_secs(120))?;
     let api = Api::of(stage, file, Some((&told.endpoint.host, &lb)))?;
-    api.whole(stage, hosts, &MASTERS, &[WORKER])?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &[WORKER])?;
     before.unharmed(stage, &foreign)?;
     on_their_disks(
         stage,
@@ -178,11 +183,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     healthy(stage, file, Duration::from_secs(120))?;
     on_their_disks(stage, hosts, told, "and still does after cp-2 lost power");
     let lost = load.now();
-    hosts.power_off(MASTER)?;
-    api.misses(stage, MASTER);
+    hosts.power_off(FIRST_NODE)?;
+    api.misses(stage, FIRST_NODE);
     stage.check_eq(
         "the balancer does not take it for healthy",
-        &nlb.targets().get(told.instance(MASTER)?),
+        &nlb.targets().get(told.instance(FIRST_NODE)?),
         &Some(&"unhealthy"),
     );
     stage.check(
@@ -211,14 +216,14 @@ fn new_machines(stage: &mut Stage, hosts: &Bare, told: &Told, was: &Was) -> Resu
     };
     stage.check_eq(
         "the machines that were there are where they were, and have no new volume",
-        &(places(&told.masters), places(&told.workers)),
+        &(places(&told.control_plane_nodes), places(&told.workers)),
         &(
-            [(MASTER.to_owned(), was.master)].into(),
+            [(FIRST_NODE.to_owned(), was.control_plane_node)].into(),
             [(WORKER.to_owned(), was.worker)].into(),
         ),
     );
     let mut disks = Vec::new();
-    for machine in &told.masters {
+    for machine in &told.control_plane_nodes {
         if let Some(volume) = &machine.etcd_volume_id {
             hosts.grow(&machine.name, last(machine.address))?;
             let disk = Disk::attach(stage, hosts, &machine.name, &nvme(volume))?;
@@ -230,7 +235,7 @@ fn new_machines(stage: &mut Stage, hosts: &Bare, told: &Told, was: &Was) -> Resu
 
 /// Checks that every control-plane node is a registered target, and that `quorate lint nlb` reports no problem.
 fn registered(stage: &mut Stage, told: &Told, nlb: &Nlb) -> Result<()> {
-    let instances = MASTERS
+    let instances = CONTROL_PLANE
         .iter()
         .map(|name| told.instance(name))
         .collect::<Result<Vec<_>>>()?;
@@ -320,8 +325,10 @@ fn nothing_left(
     repository.go_on()?;
     let is: Is = repository.step(stage, "Terraform plans again")?;
     stage.check_eq("and would change nothing", &is.changes, &BTreeMap::new());
-    let masters = told.masters.iter();
-    let instances: BTreeSet<String> = masters.map(|one| one.instance_id.clone()).collect();
+    let control_plane_nodes = told.control_plane_nodes.iter();
+    let instances: BTreeSet<String> = control_plane_nodes
+        .map(|one| one.instance_id.clone())
+        .collect();
     stage.check_eq(
         "in the group that it made the three are registered",
         &is.targets,
@@ -334,7 +341,7 @@ fn nothing_left(
 fn reached(stage: &Stage, hosts: &Bare, endpoint: &str) -> Result<String> {
     let (private, public) = operators_key(stage)?;
     let line = format!("{} {endpoint}", hosts.address(LB.0)?);
-    for host in MASTERS.iter().chain(&[WORKER]) {
+    for host in CONTROL_PLANE.iter().chain(&[WORKER]) {
         admit(hosts, host, USER, &public)?;
         hosts.run(host, &format!("echo '{line}' >>/etc/hosts"))?;
     }
@@ -377,7 +384,7 @@ fn nvme(volume: &str) -> String {
 }
 
 fn on_their_disks(stage: &mut Stage, hosts: &Bare, told: &Told, what: &str) {
-    for machine in &told.masters {
+    for machine in &told.control_plane_nodes {
         if let Some(volume) = &machine.etcd_volume_id {
             let holds = Disk::holds_etcd(hosts, &machine.name, &nvme(volume));
             stage.check(&format!("{}: {what}", machine.name), holds);

@@ -17,8 +17,8 @@ use quorate_testkit::conform::Happened;
 use crate::{
     bare::Bare,
     bring_up::healthy,
-    conversion::{Before, MASTERS, STRAGGLER, api, endpoint, kept, pinned},
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    conversion::{ACCEPT_OLD_ADDRESS, Before, CONTROL_PLANE, api, endpoint, kept, pinned},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{members, same},
     load::Load,
     nlb::{Account, BALANCER, GROUP, Nlb, balancer_of_its_owner, lead},
@@ -38,10 +38,13 @@ pub const LB: &str = "lb-1";
 pub fn run(stage: &mut Stage) -> Result<()> {
     let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
     let hosts = &foreign.hosts;
-    let ca = hosts.run(MASTER, "cat /etc/kubernetes/pki/ca.crt")?;
+    let ca = hosts.run(FIRST_NODE, "cat /etc/kubernetes/pki/ca.crt")?;
     balancer_of_its_owner(stage, hosts, LB, &ca)?;
     let old = stage.directory.join("old.conf");
-    fs::write(&old, hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?)?;
+    fs::write(
+        &old,
+        hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?,
+    )?;
     let before = Before::look(&foreign)?;
     let at_old = Load::start_at(&old, None, "quorate-live-old")?;
     let was = kept(&foreign)?;
@@ -63,7 +66,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 fn its_owners_balancer(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<String>) -> Result<()> {
     let hosts = &foreign.hosts;
     let file = &cluster_file(stage, hosts, NAME, "external")?;
-    leads_to(hosts, NAME, &[LB])?;
+    points_to(hosts, NAME, &[LB])?;
     trusted(stage, hosts, file)?;
     pause(stage, file, "backup")?;
     let words = refused(stage, file)?;
@@ -77,7 +80,7 @@ fn its_owners_balancer(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<Stri
     lead(
         hosts,
         LB,
-        &[(MASTER.to_owned(), server(hosts, MASTER)?)].into(),
+        &[(FIRST_NODE.to_owned(), server(hosts, FIRST_NODE)?)].into(),
     )?;
     pause(stage, file, "kubeconfigs")?;
     let words = refused(stage, file)?;
@@ -101,7 +104,7 @@ fn records_alone(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<String>) -
     let hosts = &foreign.hosts;
     let file = &cluster_file(stage, hosts, NAME, "dns")?;
     stage.tell(NAME, Happened::ByHand);
-    leads_to(hosts, NAME, &[MASTER, "cp-2"])?;
+    points_to(hosts, NAME, &[FIRST_NODE, "cp-2"])?;
     let words = refused(stage, file)?;
     let too_early = hosts.address("cp-2")?.to_string();
     told(
@@ -111,7 +114,7 @@ fn records_alone(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<String>) -
         &["endpoint-records", &too_early],
     );
     same(stage, "and nobody was led anywhere", &kept(foreign)?, was);
-    leads_to(hosts, NAME, &[MASTER])?;
+    points_to(hosts, NAME, &[FIRST_NODE])?;
     let begun = begun(foreign)?;
     pause(stage, file, "kubeconfigs")?;
     let words = refused(stage, file)?;
@@ -145,11 +148,16 @@ fn network_load_balancer(
 ) -> Result<()> {
     let hosts = &foreign.hosts;
     lead(hosts, LB, &BTreeMap::new())?;
-    leads_to(hosts, NAME, &[LB])?;
+    points_to(hosts, NAME, &[LB])?;
     let old = stage.directory.join("old.conf");
-    let instances: BTreeMap<String, SocketAddr> = MASTERS
+    let instances: BTreeMap<String, SocketAddr> = CONTROL_PLANE
         .iter()
-        .map(|master| Ok((instance(master), server(hosts, master)?)))
+        .map(|control_plane_node| {
+            Ok((
+                instance(control_plane_node),
+                server(hosts, control_plane_node)?,
+            ))
+        })
         .collect::<Result<_>>()?;
     let account = Account {
         group: GROUP.to_owned(),
@@ -167,7 +175,7 @@ fn network_load_balancer(
         "-f",
         file,
     ])?;
-    let only_one: BTreeMap<String, &str> = [(instance(MASTER), "healthy")].into();
+    let only_one: BTreeMap<String, &str> = [(instance(FIRST_NODE), "healthy")].into();
     stage.check_eq("the one master is registered", &nlb.targets(), &only_one);
     let new = stage.directory.join("new.conf");
     fs::copy(&old, &new)?;
@@ -175,27 +183,37 @@ fn network_load_balancer(
     stage.succeed(&["kubeconfig", "rewrite", &path, "-f", file])?;
     let at_new = Load::start_at(&new, Some(balancer), "quorate-live-new")?;
     let part_new = [("behind AWS's balancer, at the new address", at_new.now())];
-    stage.succeed(&["convert", "--accept", STRAGGLER, "--yes", "-f", file])?;
+    stage.succeed(&[
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ])?;
 
     healthy(stage, file, Duration::from_secs(120))?;
     let api = api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, foreign)?;
-    let all: BTreeMap<String, &str> = MASTERS
+    let all: BTreeMap<String, &str> = CONTROL_PLANE
         .iter()
-        .map(|master| (instance(master), "healthy"))
+        .map(|control_plane_node| (instance(control_plane_node), "healthy"))
         .collect();
     stage.check_eq(
         "every master is registered and healthy",
         &nlb.targets(),
         &all,
     );
-    let asked: Vec<String> = MASTERS
+    let asked: Vec<String> = CONTROL_PLANE
         .iter()
-        .map(|master| format!("RegisterTargets {}", instance(master)))
+        .map(|control_plane_node| format!("RegisterTargets {}", instance(control_plane_node)))
         .collect();
     stage.check_eq("each was asked for once, as it came", &nlb.asked(), &asked);
-    for verb in [vec!["convert", "--accept", STRAGGLER], vec!["apply"]] {
+    for verb in [
+        vec!["convert", "--accept", ACCEPT_OLD_ADDRESS],
+        vec!["apply"],
+    ] {
         let again = stage.succeed(&[verb.as_slice(), &["--yes", "-f", file]].concat())?;
         stage.check(
             &format!("`{}` has nothing to do", verb[0]),
@@ -207,16 +225,21 @@ fn network_load_balancer(
 
     let load = Load::start_at(&new, Some(balancer), "quorate-live-lost")?;
     let lost = [("the first master lost", load.now())];
-    hosts.power_off(MASTER)?;
-    api.misses(stage, MASTER);
+    hosts.power_off(FIRST_NODE)?;
+    api.misses(stage, FIRST_NODE);
     stage.check_eq(
         "the balancer does not take it for healthy",
-        &nlb.targets().get(&instance(MASTER)),
+        &nlb.targets().get(&instance(FIRST_NODE)),
         &Some(&"unhealthy"),
     );
     let status = stage.quorate(&["status", "-f", file])?;
     stage.check_eq("`quorate status` says so", &status.status.code(), &Some(10));
-    told(stage, "by its target", &said(&status), &[&instance(MASTER)]);
+    told(
+        stage,
+        "by its target",
+        &said(&status),
+        &[&instance(FIRST_NODE)],
+    );
     let workers: BTreeSet<String> = WORKERS.map(str::to_owned).into();
     stage.check(
         "and the workers are Ready",
@@ -235,7 +258,7 @@ fn network_load_balancer(
 fn back(stage: &mut Stage, foreign: &Foreign, file: &str, was: &BTreeSet<String>) -> Result<()> {
     stage.check_eq(
         "there is still one member, says etcdctl",
-        &members(&foreign.hosts, MASTER)?.len(),
+        &members(&foreign.hosts, FIRST_NODE)?.len(),
         &1,
     );
     stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
@@ -272,7 +295,7 @@ fn told(stage: &mut Stage, what: &str, words: &str, parts: &[&str]) {
 
 /// IDs of the workers' kubelet processes and of the kube-proxy pods.
 fn begun(foreign: &Foreign) -> Result<BTreeSet<String>> {
-    let pods = foreign.on_master(
+    let pods = foreign.on_first_node(
         "kubectl -n kube-system get pods -l k8s-app=kube-proxy -o jsonpath='{range .items[*]}{.metadata.uid}{\"\\n\"}{end}'",
     )?;
     let mut found: BTreeSet<String> = pods.lines().map(str::to_owned).collect();
@@ -286,13 +309,13 @@ fn begun(foreign: &Foreign) -> Result<BTreeSet<String>> {
 }
 
 /// Sets the endpoint's DNS records on every host that needs them.
-pub fn leads_to(hosts: &Bare, cluster: &str, to: &[&str]) -> Result<()> {
+pub fn points_to(hosts: &Bare, cluster: &str, to: &[&str]) -> Result<()> {
     let name = endpoint(cluster);
     let mut lines = String::new();
     for host in to {
         lines += &format!("{} {name}\n", hosts.address(host)?);
     }
-    for host in MASTERS.iter().chain(&WORKERS) {
+    for host in CONTROL_PLANE.iter().chain(&WORKERS) {
         let script = format!(
             "grep -v ' {name}$' /etc/hosts >/etc/hosts.new || true\ncat >>/etc/hosts.new <<'END'\n{lines}END\nmv /etc/hosts.new /etc/hosts"
         );
@@ -306,12 +329,20 @@ pub fn server(hosts: &Bare, host: &str) -> Result<SocketAddr> {
 }
 
 /// The instance ID that Terraform reports for a control-plane node.
-fn instance(master: &str) -> String {
-    format!("i-0123456789abcde{}", master.trim_start_matches("cp-"))
+fn instance(control_plane_node: &str) -> String {
+    format!(
+        "i-0123456789abcde{}",
+        control_plane_node.trim_start_matches("cp-")
+    )
 }
 
 pub fn trusted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    pinned(stage, hosts, file, &[&MASTERS[..], &WORKERS[..]].concat())
+    pinned(
+        stage,
+        hosts,
+        file,
+        &[&CONTROL_PLANE[..], &WORKERS[..]].concat(),
+    )
 }
 
 /// The part that all cluster files of this case share.
@@ -340,10 +371,10 @@ pub fn cluster_file(stage: &Stage, hosts: &Bare, name: &str, kind: &str) -> Resu
         + &format!(
             "endpoint: {{ host: {}, balancer: {{ kind: {kind} }} }}\nprovider: {{ kind: ssh, user: root, identity: {} }}\n",
             endpoint(name),
-            hosts.identity(MASTER)?.display()
+            hosts.identity(FIRST_NODE)?.display()
         )
         + "controlPlane:\n"
-        + &list(&MASTERS)?
+        + &list(&CONTROL_PLANE)?
         + "workers:\n"
         + &list(&WORKERS)?;
     let file = stage.directory.join(format!("{kind}.yaml"));
@@ -356,11 +387,11 @@ pub fn cluster_file(stage: &Stage, hosts: &Bare, name: &str, kind: &str) -> Resu
 fn terraforms_file(stage: &mut Stage, hosts: &Bare, aws: SocketAddr) -> Result<String> {
     let mut zones = ["a", "b", "c"].iter().cycle();
     let mut zone = || format!("eu-central-1{}", zones.next().copied().unwrap_or("a"));
-    let mut masters = Vec::new();
-    for master in MASTERS {
-        masters.push(serde_json::json!({
-            "name": master, "instance_id": instance(master), "address": hosts.address(master)?, "zone": zone(),
-            "etcd_volume_id": null, "adopted": master == MASTER, "leaving": false,
+    let mut control_plane_nodes = Vec::new();
+    for control_plane_node in CONTROL_PLANE {
+        control_plane_nodes.push(serde_json::json!({
+            "name": control_plane_node, "instance_id": instance(control_plane_node), "address": hosts.address(control_plane_node)?, "zone": zone(),
+            "etcd_volume_id": null, "adopted": control_plane_node == FIRST_NODE, "leaving": false,
         }));
     }
     let mut workers = Vec::new();
@@ -378,7 +409,7 @@ fn terraforms_file(stage: &mut Stage, hosts: &Bare, aws: SocketAddr) -> Result<S
             "dns_name": "live-api-0123456789abcdef.elb.eu-central-1.amazonaws.com", "zone_id": "Z3F0SRJ5LGBH90",
             "public": false, "addresses": {},
         } },
-        "masters": masters,
+        "masters": control_plane_nodes,
         "workers": workers,
     });
     let said = stage.directory.join("said.json");
@@ -402,7 +433,7 @@ fn terraforms_file(stage: &mut Stage, hosts: &Bare, aws: SocketAddr) -> Result<S
     let text = head(stage, NAME)
         + &format!(
             "provider: {{ kind: terraform, user: root, identity: {} }}\n",
-            hosts.identity(MASTER)?.display()
+            hosts.identity(FIRST_NODE)?.display()
         );
     let file = stage.directory.join("nlb.yaml");
     fs::write(&file, text)?;

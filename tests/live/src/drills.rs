@@ -15,7 +15,7 @@ use crate::{
 
 const NAME: &str = "live-drills";
 const SUBNET: &str = "172.31.66.0/24";
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 
 /// The fault, its target, and whether the target leads etcd.
 const DRILLS: [(&str, &str, Option<bool>); 6] = [
@@ -38,10 +38,10 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let api = Api::of(stage, &file, None)?;
     for (round, drill) in (1..).zip(DRILLS) {
         one(stage, &file, round, drill)?;
-        api.whole(stage, &hosts, &MASTERS, &[])?;
+        api.whole(stage, &hosts, &CONTROL_PLANE, &[])?;
     }
     refused(stage, &file, &hosts)?;
-    api.whole(stage, &hosts, &MASTERS, &[])
+    api.whole(stage, &hosts, &CONTROL_PLANE, &[])
 }
 
 fn one(

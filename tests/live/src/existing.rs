@@ -10,7 +10,7 @@ use crate::{
     bring_up::healthy,
     conversion::{Before, endpoint, pinned},
     convert_ways::{LB, server},
-    foreign::{Foreign, MASTER, Names, Shape},
+    foreign::{FIRST_NODE, Foreign, Names, Shape},
     judge::{members, voters},
     nlb::{balancer_of_its_owner, lead},
     restore,
@@ -20,15 +20,15 @@ use crate::{
 const NAME: &str = "live-existing";
 const SUBNET: &str = "172.31.74.0/24";
 const ENDPOINT: &str = "api.live-existing.internal";
-pub const NODES: [&str; 4] = [MASTER, "cp-2", "cp-3", "w-1"];
+pub const NODES: [&str; 4] = [FIRST_NODE, "cp-2", "cp-3", "w-1"];
 
 /// Builds the cluster with kubeadm, and lets `adopt` write its file.
 pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     assert_eq!(endpoint(NAME), ENDPOINT);
     let names = Names {
-        master: (MASTER, 11),
+        control_plane_node: (FIRST_NODE, 11),
         workers: vec![("cp-2", 12), ("cp-3", 13), ("w-1", 101)],
-        blank: vec![("cp-4", 14), ("cp-5", 15), (LB, 201)],
+        empty: vec![("cp-4", 14), ("cp-5", 15), (LB, 201)],
     };
     let shape = Shape {
         endpoint: Some(ENDPOINT),
@@ -38,17 +38,17 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     };
     let foreign = Foreign::make_of(stage, NAME, SUBNET, names, &shape)?;
     let hosts = &foreign.hosts;
-    let ca = hosts.run(MASTER, "cat /etc/kubernetes/pki/ca.crt")?;
+    let ca = hosts.run(FIRST_NODE, "cat /etc/kubernetes/pki/ca.crt")?;
     balancer_of_its_owner(stage, hosts, LB, &ca)?;
-    forward_to(hosts, &[MASTER, "cp-2", "cp-3"])?;
+    forward_to(hosts, &[FIRST_NODE, "cp-2", "cp-3"])?;
     resolves(hosts, &NODES)?;
     // Its pods have copies of /etc/hosts in which the endpoint is the first node, not the load balancer.
-    foreign.on_master("kubectl -n kube-system rollout restart ds/kube-proxy; kubectl -n kube-system rollout status ds/kube-proxy --timeout=120s")?;
+    foreign.on_first_node("kubectl -n kube-system rollout restart ds/kube-proxy; kubectl -n kube-system rollout status ds/kube-proxy --timeout=120s")?;
 
     // The owner's kubeconfig names the endpoint, which this machine does not resolve.
     let kubeconfig = stage.directory.join("admin.conf");
-    let own = format!("https://{}:6443", hosts.address(MASTER)?);
-    let text = hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?;
+    let own = format!("https://{}:6443", hosts.address(FIRST_NODE)?);
+    let text = hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?;
     fs::write(
         &kubeconfig,
         text.replace(&format!("https://{ENDPOINT}:6443"), &own),
@@ -65,7 +65,7 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     );
     let user = format!(
         "user: root, identity: {}",
-        hosts.identity(MASTER)?.display()
+        hosts.identity(FIRST_NODE)?.display()
     );
     fs::write(&file, written.replace("user: root", &user))?;
     pinned(stage, hosts, &file, &NODES)?;
@@ -89,11 +89,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     before.unharmed_but(stage, &foreign, &["coredns"])?;
 
     // The first control-plane node is gone, with its disk.
-    hosts.power_off(MASTER)?;
+    hosts.power_off(FIRST_NODE)?;
     let written = fs::read_to_string(&file)?;
     let new = written
         .replace(
-            &format!("name: {MASTER}, address: {}", hosts.address(MASTER)?),
+            &format!(
+                "name: {FIRST_NODE}, address: {}",
+                hosts.address(FIRST_NODE)?
+            ),
             &format!("name: cp-4, address: {}", hosts.address("cp-4")?),
         )
         .replace(
@@ -103,7 +106,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     fs::write(&file, new)?;
     pinned(stage, hosts, &file, &["cp-4"])?;
     resolves(hosts, &["cp-4"])?;
-    stage.succeed(&["replace", MASTER, "--with", "cp-4", "--yes", "-f", &file])?;
+    stage.succeed(&[
+        "replace", FIRST_NODE, "--with", "cp-4", "--yes", "-f", &file,
+    ])?;
     forward_to(hosts, &["cp-2", "cp-3", "cp-4"])?;
     healthy(stage, &file, Duration::from_secs(120))?;
     stage.check_eq(

@@ -8,13 +8,13 @@ use anyhow::{Context, Result, bail};
 use crate::{bare::Bare, stage::Stage};
 
 /// The host and node name of the only control-plane node.
-pub const MASTER: &str = "cp-1";
+pub const FIRST_NODE: &str = "cp-1";
 
 /// Workers. One has its fully qualified host name as its node name, as in many clusters.
 pub const WORKERS: [&str; 2] = ["w-1.dc1.example.org", "w-2"];
 
 /// Additional blank hosts.
-pub const BLANK: [(&str, u8); 3] = [("cp-2", 12), ("cp-3", 13), ("lb-1", 201)];
+pub const EMPTY_HOSTS: [(&str, u8); 3] = [("cp-2", 12), ("cp-3", 13), ("lb-1", 201)];
 
 /// Folders of a bundle, and where a package would install them on a host.
 const INSTALLED: &[(&str, &str)] = &[
@@ -89,18 +89,18 @@ pub struct Shape {
 
 /// Host names, which are also the node names, with the last octets of the addresses.
 pub struct Names {
-    pub master: (&'static str, u8),
+    pub control_plane_node: (&'static str, u8),
     pub workers: Vec<(&'static str, u8)>,
     /// Blank hosts.
-    pub blank: Vec<(&'static str, u8)>,
+    pub empty: Vec<(&'static str, u8)>,
 }
 
 impl Default for Names {
     fn default() -> Self {
         Self {
-            master: (MASTER, 11),
+            control_plane_node: (FIRST_NODE, 11),
             workers: vec![(WORKERS[0], 101), (WORKERS[1], 102)],
-            blank: BLANK.to_vec(),
+            empty: EMPTY_HOSTS.to_vec(),
         }
     }
 }
@@ -125,16 +125,18 @@ impl Foreign {
         names: Names,
         shape: &Shape,
     ) -> Result<Self> {
-        let hosts = Bare::make(stage, name, subnet, &names.blank)?;
+        let hosts = Bare::make(stage, name, subnet, &names.empty)?;
         let foreign = Self { hosts, names };
         let Names {
-            master, workers, ..
+            control_plane_node,
+            workers,
+            ..
         } = &foreign.names;
-        let nodes = [&[*master][..], workers].concat();
+        let nodes = [&[*control_plane_node][..], workers].concat();
         for (host, number) in &nodes {
             foreign.install(stage, host, *number)?;
             if let Some(name) = shape.endpoint {
-                let line = format!("{} {name}", foreign.hosts.address(master.0)?);
+                let line = format!("{} {name}", foreign.hosts.address(control_plane_node.0)?);
                 foreign
                     .hosts
                     .run(host, &format!("echo '{line}' >>/etc/hosts"))?;
@@ -163,26 +165,26 @@ impl Foreign {
             Duration::from_secs(120),
             |_| {
                 foreign
-                    .on_master("kubectl -n kube-system get deployment coredns --no-headers")
+                    .on_first_node("kubectl -n kube-system get deployment coredns --no-headers")
                     .is_ok_and(|line| line.contains("2/2"))
             },
         );
-        let join = foreign.on_master("kubeadm token create --print-join-command")?;
+        let join = foreign.on_first_node("kubeadm token create --print-join-command")?;
         let key = match shape.control_plane {
             [] => String::new(),
-            _ => foreign.on_master(
+            _ => foreign.on_first_node(
                 "kubeadm init phase upload-certs --upload-certs --config /root/kubeadm.yaml | tail -1",
             )?,
         };
         for (worker, _) in workers {
-            let as_master = match shape.control_plane.contains(worker) {
+            let as_control_plane = match shape.control_plane.contains(worker) {
                 true => format!("--control-plane --certificate-key {}", key.trim()),
                 false => String::new(),
             };
             foreign.hosts.run(
                 worker,
                 &format!(
-                    "{} --node-name {worker} {as_master} {IGNORED} 2>&1",
+                    "{} --node-name {worker} {as_control_plane} {IGNORED} 2>&1",
                     join.trim()
                 ),
             )?;
@@ -192,15 +194,15 @@ impl Foreign {
             Duration::from_secs(120),
             |_| foreign.runs().unwrap_or(false),
         );
-        foreign.on_master(&shape.after)?;
+        foreign.on_first_node(&shape.after)?;
         Ok(foreign)
     }
 
     /// Whether all nodes are Ready and all pods run. Flannel's pods may restart once or twice on a new node.
     pub fn runs(&self) -> Result<bool> {
-        let names = [&[self.names.master][..], &self.names.workers].concat();
-        let nodes = self.on_master("kubectl get nodes --no-headers")?;
-        let pods = self.on_master("kubectl get pods -A --no-headers")?;
+        let names = [&[self.names.control_plane_node][..], &self.names.workers].concat();
+        let nodes = self.on_first_node("kubectl get nodes --no-headers")?;
+        let pods = self.on_first_node("kubectl get pods -A --no-headers")?;
         let networks = pods.lines().filter(|line| line.contains("kube-flannel-ds"));
         let runs = |line: &str| line.contains(" 1/1 ") && line.contains(" Running ");
         Ok(nodes
@@ -217,9 +219,9 @@ impl Foreign {
     }
 
     /// Runs a script on the control-plane node, with the administrator's kubeconfig.
-    pub fn on_master(&self, script: &str) -> Result<String> {
+    pub fn on_first_node(&self, script: &str) -> Result<String> {
         let script = format!("export KUBECONFIG=/etc/kubernetes/admin.conf\n{script}");
-        self.hosts.run(self.names.master.0, &script)
+        self.hosts.run(self.names.control_plane_node.0, &script)
     }
 
     /// Creates a host with the programs that a package or a cloud image would have installed.
@@ -275,8 +277,8 @@ impl Foreign {
 
     fn init(&self, stage: &Stage, shape: &Shape) -> Result<()> {
         let kubernetes = stage.kubernetes();
-        let (master, _) = self.names.master;
-        let address = self.hosts.address(master)?;
+        let (control_plane_node, _) = self.names.control_plane_node;
+        let address = self.hosts.address(control_plane_node)?;
         let Shape {
             cluster,
             before,
@@ -302,7 +304,7 @@ impl Foreign {
             "apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {{ advertiseAddress: {address} }}
-nodeRegistration: {{ name: {master}{registration} }}
+nodeRegistration: {{ name: {control_plane_node}{registration} }}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
@@ -322,7 +324,7 @@ conntrack: {{ maxPerCore: 0 }}
 "
         );
         self.hosts.run(
-            master,
+            control_plane_node,
             &format!(
                 "{before}\ncat >/root/kubeadm.yaml <<'END'\n{config}END\nkubeadm init --config /root/kubeadm.yaml {IGNORED} 2>&1
                  mkdir -p /root/.kube; cp /etc/kubernetes/admin.conf /root/.kube/config"
@@ -335,7 +337,7 @@ conntrack: {{ maxPerCore: 0 }}
         let manifest = fs::read_to_string(stage.bundle.join("manifests/kube-flannel.yml"))?
             .replace("${POD_NETWORK}", "10.244.0.0/16")
             .replace(stage.image("flannel")?, &official(stage, "flannel")?);
-        self.on_master(&format!("kubectl apply -f - <<'END'\n{manifest}\nEND"))?;
+        self.on_first_node(&format!("kubectl apply -f - <<'END'\n{manifest}\nEND"))?;
         Ok(())
     }
 }

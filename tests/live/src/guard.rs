@@ -16,19 +16,19 @@ use crate::{
 
 const NAME: &str = "live-guard";
 const SUBNET: &str = "172.31.64.0/24";
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 
 /// How long the guard may take to refuse twice. systemd restarts the kubelet every ten seconds.
 const REFUSED_MAX: Duration = Duration::from_secs(90);
 
 /// Empties one control-plane node.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    empty(stage, &MASTERS[..1])
+    empty(stage, &CONTROL_PLANE[..1])
 }
 
 /// Empties each control-plane node in turn.
 pub fn all(stage: &mut Stage) -> Result<()> {
-    empty(stage, &MASTERS)
+    empty(stage, &CONTROL_PLANE)
 }
 
 fn empty(stage: &mut Stage, emptied: &[&str]) -> Result<()> {
@@ -36,12 +36,12 @@ fn empty(stage: &mut Stage, emptied: &[&str]) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     let hosts = Bare::open(NAME)?;
     let api = Api::of(stage, &file, None)?;
-    api.whole(stage, &hosts, &MASTERS, &[])?;
+    api.whole(stage, &hosts, &CONTROL_PLANE, &[])?;
     let guard = Guard { file, hosts, api };
-    for master in emptied {
-        guard.empties(stage, master)?;
+    for control_plane_node in emptied {
+        guard.empties(stage, control_plane_node)?;
     }
-    guard.api.whole(stage, &guard.hosts, &MASTERS, &[])
+    guard.api.whole(stage, &guard.hosts, &CONTROL_PLANE, &[])
 }
 
 struct Guard {
@@ -51,50 +51,50 @@ struct Guard {
 }
 
 impl Guard {
-    fn empties(&self, stage: &mut Stage, master: &str) -> Result<()> {
-        let other = MASTERS
+    fn empties(&self, stage: &mut Stage, control_plane_node: &str) -> Result<()> {
+        let other = CONTROL_PLANE
             .into_iter()
-            .find(|other| *other != master)
+            .find(|other| *other != control_plane_node)
             .context("there are others")?;
         let before = members(&self.hosts, other)?;
-        let disk = Disk::of(&self.hosts, master)?;
-        self.hosts.power_off(master)?;
+        let disk = Disk::of(&self.hosts, control_plane_node)?;
+        self.hosts.power_off(control_plane_node)?;
         disk.empty()?;
         // Restore the node also after a failure, so that later checks only report later problems.
         let seen = self
-            .alone(stage, master)
-            .and_then(|()| self.among_peers(stage, master, other, &before));
-        self.hosts.power_off(master)?;
+            .alone(stage, control_plane_node)
+            .and_then(|()| self.among_peers(stage, control_plane_node, other, &before));
+        self.hosts.power_off(control_plane_node)?;
         disk.restore()?;
-        self.hosts.mend()?;
-        self.hosts.power_on(master)?;
+        self.hosts.heal()?;
+        self.hosts.power_on(control_plane_node)?;
         seen?;
         healthy(stage, &self.file, Duration::from_secs(180))?;
         stage.check_eq(
-            &format!("{master} is the member that it was"),
+            &format!("{control_plane_node} is the member that it was"),
             &members(&self.hosts, other)?,
             &before,
         );
         Ok(())
     }
 
-    fn alone(&self, stage: &mut Stage, master: &str) -> Result<()> {
-        self.hosts.isolate(master)?;
-        self.hosts.power_on(master)?;
-        self.refuses(stage, master, "alone");
-        self.hosts.mend()?;
+    fn alone(&self, stage: &mut Stage, control_plane_node: &str) -> Result<()> {
+        self.hosts.isolate(control_plane_node)?;
+        self.hosts.power_on(control_plane_node)?;
+        self.refuses(stage, control_plane_node, "alone");
+        self.hosts.heal()?;
         Ok(())
     }
 
     /// Checks that the guard has twice kept the kubelet from starting, and that no process listens.
-    fn refuses(&self, stage: &mut Stage, master: &str, how: &str) {
-        let what = format!("{master}, {how}");
+    fn refuses(&self, stage: &mut Stage, control_plane_node: &str, how: &str) {
+        let what = format!("{control_plane_node}, {how}");
         stage.wait(
             &format!("{what}: the kubelet is kept from starting, and kept again"),
             REFUSED_MAX,
             |_| {
                 let refused = "test $(journalctl -b -u kubelet -o cat | grep -c 'holds no write-ahead log: not starting') -ge 2";
-                self.hosts.holds(master, refused)
+                self.hosts.holds(control_plane_node, refused)
             },
         );
         for (about, condition) in [
@@ -111,7 +111,7 @@ impl Guard {
         ] {
             stage.check(
                 &format!("{what}: {about}"),
-                self.hosts.holds(master, condition),
+                self.hosts.holds(control_plane_node, condition),
             );
         }
     }
@@ -119,21 +119,21 @@ impl Guard {
     fn among_peers(
         &self,
         stage: &mut Stage,
-        master: &str,
+        control_plane_node: &str,
         other: &str,
         before: &std::collections::BTreeSet<crate::judge::Member>,
     ) -> Result<()> {
-        self.hosts.power_off(master)?;
-        self.hosts.power_on(master)?;
-        self.refuses(stage, master, "with its peers in reach");
+        self.hosts.power_off(control_plane_node)?;
+        self.hosts.power_on(control_plane_node)?;
+        self.refuses(stage, control_plane_node, "with its peers in reach");
         stage.check_eq(
-            &format!("{master}: its peers have the members they had"),
+            &format!("{control_plane_node}: its peers have the members they had"),
             &members(&self.hosts, other)?,
             before,
         );
-        let address = self.hosts.address(master)?.to_string();
+        let address = self.hosts.address(control_plane_node)?.to_string();
         stage.wait(
-            &format!("{master}: it is none of the `kubernetes` service's addresses"),
+            &format!("{control_plane_node}: it is none of the `kubernetes` service's addresses"),
             Duration::from_secs(60),
             |stage| {
                 self.api
@@ -141,27 +141,28 @@ impl Guard {
                     .is_ok_and(|all| !all.contains(&address))
             },
         );
-        let backend = self.backend(master)?;
+        let backend = self.backend(control_plane_node)?;
         stage.check(
-            &format!("{master}: the balancer sends it nothing (it is {backend})"),
+            &format!("{control_plane_node}: the balancer sends it nothing (it is {backend})"),
             backend != "up",
         );
         let status = stage.quorate(&["status", "-f", &self.file])?;
         stage.check_eq(
-            &format!("{master}: `quorate status` says degraded"),
+            &format!("{control_plane_node}: `quorate status` says degraded"),
             &status.status.code(),
             &Some(10),
         );
         let refused = stage.quorate(&["apply", "--yes", "-f", &self.file])?;
         stage.check_eq(
-            &format!("{master}: `quorate apply` refuses"),
+            &format!("{control_plane_node}: `quorate apply` refuses"),
             &refused.status.code(),
             &Some(3),
         );
         let text = said(&refused);
         stage.check(
-            &format!("{master}: and says why"),
-            text.contains("data-lost") && text.contains(&format!("{master} was member")),
+            &format!("{control_plane_node}: and says why"),
+            text.contains("data-lost")
+                && text.contains(&format!("{control_plane_node} was member")),
         );
         if !text.contains("data-lost") {
             stage.say(&tail(&text, 20));
@@ -170,7 +171,7 @@ impl Guard {
     }
 
     /// The state of a backend, according to the load balancer on its host.
-    fn backend(&self, master: &str) -> Result<String> {
+    fn backend(&self, control_plane_node: &str) -> Result<String> {
         let status = self.hosts.run(
             "lb-1",
             "$(readlink /proc/$(pgrep -o ^quorate-)/exe) lb status -o json",
@@ -180,8 +181,8 @@ impl Guard {
         let backends = status["backends"].as_array().context("it has backends")?;
         let backend = backends
             .iter()
-            .find(|backend| backend["name"] == master)
-            .with_context(|| format!("{master} is one of them"))?;
+            .find(|backend| backend["name"] == control_plane_node)
+            .with_context(|| format!("{control_plane_node} is one of them"))?;
         Ok(backend["state"].as_str().unwrap_or_default().to_owned())
     }
 }
@@ -189,7 +190,7 @@ impl Guard {
 /// etcd's data on the disk of a host that is powered off.
 struct Disk {
     data: PathBuf,
-    aside: PathBuf,
+    archived: PathBuf,
 }
 
 impl Disk {
@@ -197,13 +198,13 @@ impl Disk {
         let folder = hosts.disk(host)?.join("var/lib");
         Ok(Self {
             data: folder.join("etcd"),
-            aside: folder.join("etcd.aside"),
+            archived: folder.join("etcd.aside"),
         })
     }
 
     fn empty(&self) -> Result<()> {
         use std::os::unix::fs::PermissionsExt as _;
-        fs::rename(&self.data, &self.aside).context("failed to move etcd's data aside")?;
+        fs::rename(&self.data, &self.archived).context("failed to move etcd's data aside")?;
         fs::create_dir(&self.data)?;
         Ok(fs::set_permissions(
             &self.data,
@@ -213,6 +214,6 @@ impl Disk {
 
     fn restore(&self) -> Result<()> {
         fs::remove_dir_all(&self.data)?;
-        fs::rename(&self.aside, &self.data).context("failed to move etcd's data back")
+        fs::rename(&self.archived, &self.data).context("failed to move etcd's data back")
     }
 }

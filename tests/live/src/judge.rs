@@ -106,7 +106,7 @@ impl Api {
         &self,
         stage: &mut Stage,
         hosts: &Bare,
-        masters: &[&str],
+        control_plane_nodes: &[&str],
         workers: &[&str],
     ) -> Result<()> {
         let names = |groups: &[&[&str]]| -> BTreeSet<String> {
@@ -120,15 +120,15 @@ impl Api {
         stage.check_eq(
             "all nodes are Ready, says kubectl",
             &ready,
-            &names(&[masters, workers]),
+            &names(&[control_plane_nodes, workers]),
         );
-        let voters = voters(hosts, masters[0])?;
+        let voters = voters(hosts, control_plane_nodes[0])?;
         stage.check_eq(
             "every master is a started voter, says etcdctl",
             &voters,
-            &names(&[masters]),
+            &names(&[control_plane_nodes]),
         );
-        let addresses = masters
+        let addresses = control_plane_nodes
             .iter()
             .map(|host| Ok(hosts.address(host)?.to_string()))
             .collect::<Result<BTreeSet<_>>>()?;
@@ -181,16 +181,19 @@ pub fn voters(hosts: &Bare, on: &str) -> Result<BTreeSet<String>> {
 }
 
 /// The control-plane node whose etcd member is the leader.
-pub fn leader(hosts: &Bare, masters: &[&str]) -> Result<String> {
-    for master in masters {
-        let status = hosts.run(master, &format!("{ETCDCTL} endpoint status -w json"))?;
+pub fn leader(hosts: &Bare, control_plane_nodes: &[&str]) -> Result<String> {
+    for control_plane_node in control_plane_nodes {
+        let status = hosts.run(
+            control_plane_node,
+            &format!("{ETCDCTL} endpoint status -w json"),
+        )?;
         let status: Value = serde_json::from_str(&status)?;
         let status = &status[0]["Status"];
         if status["leader"] == status["header"]["member_id"] {
-            return Ok((*master).to_owned());
+            return Ok((*control_plane_node).to_owned());
         }
     }
-    anyhow::bail!("none of {masters:?} leads etcd")
+    anyhow::bail!("none of {control_plane_nodes:?} leads etcd")
 }
 
 /// Lists every file on these hosts that Quorate, kubeadm or an administrator could have changed, with its size and time.

@@ -42,7 +42,7 @@ impl Place {
     }
 
     /// The point at which the journal has this number of lines with these words.
-    pub const fn standing(words: &'static [&'static str], times: usize) -> Self {
+    pub const fn at_lines(words: &'static [&'static str], times: usize) -> Self {
         Self {
             words,
             times,
@@ -193,12 +193,12 @@ pub fn run_until(stage: &Stage, verb: &[&str], place: &Place) -> Result<Ended> {
 
 /// Waits until the journal reports another completed step, at most for this time.
 fn until_another_stands(journal: &Path, after_max: Duration) {
-    let standing = || {
+    let line_count = || {
         let text = fs::read_to_string(journal).unwrap_or_default();
         text.matches("\"stepStands\"").count()
     };
-    let (began, before) = (Instant::now(), standing());
-    while began.elapsed() < after_max && standing() == before {
+    let (began, before) = (Instant::now(), line_count());
+    while began.elapsed() < after_max && line_count() == before {
         std::thread::sleep(LOOK_PAUSE);
     }
 }

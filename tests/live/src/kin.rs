@@ -18,7 +18,7 @@ use crate::{
 const NAME: &str = "live-kin";
 const SUBNET: &str = "172.31.65.0/24";
 const ENDPOINT: &str = "api.live-kin.internal:6443";
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 const SPARE: &str = "w-2";
 
 /// Preflight check of kubeadm that fails on hosts in namespaces, where the kernel's configuration cannot be read.
@@ -31,7 +31,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     let hosts = Bare::open(NAME)?;
     let api = Api::of(stage, &file, None)?;
-    api.whole(stage, &hosts, &MASTERS, &["w-1", SPARE])?;
+    api.whole(stage, &hosts, &CONTROL_PLANE, &["w-1", SPARE])?;
     // kubeadm is going to turn a worker into a control-plane node, and the rules of the cluster file block workers from etcd.
     hosts.open_all()?;
     let kin = Kin { file, hosts, api };
@@ -178,7 +178,7 @@ impl Kin {
     }
 
     fn ready(&self, stage: &mut Stage, what: &str, workers: &[&str]) {
-        let wanted: BTreeSet<String> = [&MASTERS[..], workers]
+        let wanted: BTreeSet<String> = [&CONTROL_PLANE[..], workers]
             .concat()
             .iter()
             .map(|name| (*name).to_owned())
@@ -232,7 +232,7 @@ impl Kin {
             self.alike(stage, name)?;
         }
         self.take_out(stage)?;
-        let three: BTreeSet<String> = MASTERS.map(str::to_owned).into();
+        let three: BTreeSet<String> = CONTROL_PLANE.map(str::to_owned).into();
         stage.wait(
             "`kubeadm reset` took it out of etcd",
             Duration::from_secs(60),
@@ -279,12 +279,12 @@ impl Kin {
         stage.succeed(&["apply", "--yes", "-f", &self.file])?;
         healthy(stage, &self.file, Duration::from_secs(120))?;
         self.api
-            .whole(stage, &self.hosts, &MASTERS, &["w-1", SPARE])?;
+            .whole(stage, &self.hosts, &CONTROL_PLANE, &["w-1", SPARE])?;
         self.api.no_join_secrets(stage)
     }
 
     fn certificates(&self, stage: &mut Stage) -> Result<()> {
-        for host in MASTERS {
+        for host in CONTROL_PLANE {
             let checked = self.works(
                 stage,
                 host,
@@ -364,7 +364,7 @@ impl Kin {
         }
         healthy(stage, &self.file, Duration::from_secs(300))?;
         self.api
-            .whole(stage, &self.hosts, &MASTERS, &["w-1", SPARE])?;
+            .whole(stage, &self.hosts, &CONTROL_PLANE, &["w-1", SPARE])?;
         let again = stage.succeed(&["apply", "--yes", "-f", &self.file])?;
         stage.check(
             "after all that there is nothing to do",

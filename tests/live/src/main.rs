@@ -23,11 +23,12 @@ mod conformance;
 mod conformance_images;
 mod conformance_suite;
 mod continuity;
+mod control_plane_nodes;
 mod conversion;
 mod convert_alike;
 mod convert_away;
 mod convert_back;
-mod convert_census;
+mod convert_client_check;
 mod convert_cloud;
 mod convert_large;
 mod convert_names;
@@ -42,15 +43,14 @@ mod earlier_release;
 mod existing;
 mod file_server;
 mod foreign;
-mod founders;
 mod guard;
 mod host_state;
+mod initial_members;
 mod judge;
 mod killed;
 mod kin;
-mod leaver;
+mod leaving_node;
 mod load;
-mod masters;
 mod nlb;
 mod offsite;
 mod ordinary;
@@ -207,7 +207,7 @@ const CASES: &[Case] = &[
         budget_s: 285,
         kubernetes: None,
         about: "under load: a dead control-plane node is replaced, then the healthy one that leads etcd",
-        run: masters::replaced,
+        run: control_plane_nodes::replaced,
     },
     Case {
         name: "replace-isolated",
@@ -215,7 +215,7 @@ const CASES: &[Case] = &[
         budget_s: 240,
         kubernetes: None,
         about: "under load: a control-plane node that is cut off is replaced, and comes back",
-        run: masters::isolated,
+        run: control_plane_nodes::isolated,
     },
     Case {
         name: "count",
@@ -223,7 +223,7 @@ const CASES: &[Case] = &[
         budget_s: 420,
         kubernetes: None,
         about: "under load: a killed join is rolled back, two operators at once, three control-plane nodes to five and back",
-        run: masters::counted,
+        run: control_plane_nodes::counted,
     },
     Case {
         name: "broken-off",
@@ -231,7 +231,7 @@ const CASES: &[Case] = &[
         budget_s: 600,
         kubernetes: None,
         about: "under load: apply, killed at every step, replaces a control-plane node, then three become five and three again",
-        run: masters::broken_off,
+        run: control_plane_nodes::broken_off,
     },
     Case {
         name: "founders",
@@ -239,7 +239,7 @@ const CASES: &[Case] = &[
         budget_s: 420,
         kubernetes: None,
         about: "hosts are reinstalled during the bootstrap: one of three, which joins later; two of three, and the bootstrap restarts",
-        run: founders::run,
+        run: initial_members::run,
     },
     Case {
         name: "convert-1.34",
@@ -263,7 +263,7 @@ const CASES: &[Case] = &[
         budget_s: 295,
         kubernetes: None,
         about: "under load at both addresses: a conversion stops at a remaining client, names it, and is rolled back without a failed request",
-        run: convert_census::run,
+        run: convert_client_check::run,
     },
     Case {
         name: "shared-address",

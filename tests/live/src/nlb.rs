@@ -119,9 +119,10 @@ impl Nlb {
         let checking = {
             let (state, ends) = (state.clone(), ends.clone());
             thread::spawn(move || {
-                let mut leads_to = BTreeSet::new();
+                let mut points_to = BTreeSet::new();
                 while !ends.load(Ordering::SeqCst) {
-                    if let Err(error) = check(&state, &instances, &hosts, balancer, &mut leads_to) {
+                    if let Err(error) = check(&state, &instances, &hosts, balancer, &mut points_to)
+                    {
                         lock(&state).trouble = Some(format!("{error:#}"));
                     }
                     thread::sleep(EVERY);
@@ -177,7 +178,7 @@ fn check(
     instances: &BTreeMap<String, SocketAddr>,
     hosts: &Bare,
     balancer: &str,
-    leads_to: &mut BTreeSet<String>,
+    points_to: &mut BTreeSet<String>,
 ) -> Result<()> {
     let registered: Vec<String> = lock(state).targets.keys().cloned().collect();
     let ready = ready(hosts, balancer, instances, &registered)?;
@@ -208,13 +209,13 @@ fn check(
             healthy
         }
     };
-    if wanted != *leads_to {
+    if wanted != *points_to {
         let servers: BTreeMap<String, SocketAddr> = wanted
             .iter()
             .map(|instance| (instance.clone(), instances[instance]))
             .collect();
         lead(hosts, balancer, &servers)?;
-        *leads_to = wanted;
+        *points_to = wanted;
     }
     Ok(())
 }

@@ -18,10 +18,10 @@ use crate::{
     bare::Bare,
     bring_up::healthy,
     conversion::{
-        Before, MASTERS, STRAGGLER, api, balancer, cluster_file, endpoint, names, new_kubeconfig,
-        old_kubeconfig, trusted,
+        ACCEPT_OLD_ADDRESS, Before, CONTROL_PLANE, api, balancer, cluster_file, endpoint, names,
+        new_kubeconfig, old_kubeconfig, trusted,
     },
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{Api, listings, members, same},
     load::Load,
     stage::{Stage, said},
@@ -126,11 +126,17 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let at_new = Load::start_half(&new, Some(balancer), "quorate-live-new")?;
     let part_new = [("conversion, at the new address", at_new.now())];
 
-    let convert = ["convert", "--accept", STRAGGLER, "--accept", OWN_POD];
+    let convert = [
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--accept",
+        OWN_POD,
+    ];
     stage.succeed(&[&convert[..], &["--yes", "-f", file]].concat())?;
 
     healthy(stage, file, Duration::from_secs(120))?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
     workload.unharmed(stage)?;
     workload.reader_moves(stage, file)?;
@@ -213,10 +219,10 @@ fn without_the_first(
 ) -> Result<()> {
     let load = Load::start_at(kubeconfig, Some(balancer), "quorate-live-lost")?;
     let parts = [("the first master lost", load.now())];
-    foreign.hosts.power_off(MASTER)?;
+    foreign.hosts.power_off(FIRST_NODE)?;
     let lost = Instant::now();
     let workers: BTreeSet<String> = WORKERS.map(str::to_owned).into();
-    api.misses(stage, MASTER);
+    api.misses(stage, FIRST_NODE);
     stage.say(&format!(
         "missed after {:.1} s",
         lost.elapsed().as_secs_f64()
@@ -281,7 +287,7 @@ fn fixed_as_it_is_said(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()
         "and a pod that new nodes do not get, with the words that accept it",
         words.contains("static pod kms on cp-1") && words.contains(&format!("--accept {OWN_POD}")),
     );
-    for node in [MASTER].into_iter().chain(WORKERS) {
+    for node in [FIRST_NODE].into_iter().chain(WORKERS) {
         let line = words.lines().find(|line| {
             let line = line.trim_start();
             line.starts_with(&format!("on {node}: "))
@@ -296,9 +302,9 @@ fn fixed_as_it_is_said(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()
 /// Checks that new nodes have the settings of the first one, each with its own address.
 fn inherited(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
     let hosts = &foreign.hosts;
-    for joined in &MASTERS[1..] {
+    for joined in &CONTROL_PLANE[1..] {
         let address = hosts.address(joined)?;
-        let node = foreign.on_master(&format!(
+        let node = foreign.on_first_node(&format!(
             "kubectl get node {joined} -o jsonpath='{{.metadata.labels.env}} {{.status.capacity.pods}}'"
         ))?;
         stage.check_eq(
@@ -318,9 +324,9 @@ fn inherited(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
 
 /// A node whose host cannot be reset stays in the cluster. The refusal names the volume that prevents the reset.
 fn never_half_reset(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    let last = MASTERS[2];
+    let last = CONTROL_PLANE[2];
     use_volume(hosts, last)?;
-    let before = members(hosts, MASTER)?.len();
+    let before = members(hosts, FIRST_NODE)?.len();
     let refused = stage.quorate(&["replace", last, "--yes", "-f", file])?;
     let words = said(&refused);
     stage.check_eq(
@@ -333,20 +339,20 @@ fn never_half_reset(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     );
     stage.check(
         "its member is there, and so is what the volume holds",
-        members(hosts, MASTER)?.len() == before
+        members(hosts, FIRST_NODE)?.len() == before
             && hosts.holds(last, &format!("grep -q kept {VOLUME}/file")),
     );
     release_volume(hosts, last)
 }
 
 fn volume_is_named(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    use_volume(hosts, MASTER)?;
+    use_volume(hosts, FIRST_NODE)?;
     let report = stage.quorate(&["adopt", file])?;
     stage.check(
         "`adopt` names a volume in use",
         said(&report).contains(VOLUME),
     );
-    release_volume(hosts, MASTER)
+    release_volume(hosts, FIRST_NODE)
 }
 
 fn use_volume(hosts: &Bare, host: &str) -> Result<()> {
@@ -367,7 +373,7 @@ fn release_volume(hosts: &Bare, host: &str) -> Result<()> {
 }
 
 fn dns_is_spread(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
-    let nodes = foreign.on_master(
+    let nodes = foreign.on_first_node(
         "kubectl -n kube-system get pods -l k8s-app=kube-dns --field-selector status.phase=Running \
          -o jsonpath='{range .items[*]}{.spec.nodeName}{\"\\n\"}{end}' | sort -u",
     )?;
@@ -391,9 +397,9 @@ fn alike(stage: &mut Stage, hosts: &Bare) -> Result<()> {
         let plain = |line: &str| line.replace(&address, "ADDRESS").replace(host, "NAME");
         Ok(text.lines().filter(own).map(plain).collect())
     };
-    let first = read(MASTER)?;
-    for joined in &MASTERS[1..] {
-        let what = format!("{joined}'s manifests are like those of {MASTER}");
+    let first = read(FIRST_NODE)?;
+    for joined in &CONTROL_PLANE[1..] {
+        let what = format!("{joined}'s manifests are like those of {FIRST_NODE}");
         same(stage, &what, &read(joined)?, &first);
     }
     Ok(())

@@ -10,10 +10,10 @@ use crate::{
     backups,
     bring_up::nothing_to_do,
     continuity::{self, Continuity, History, TOO_OLD},
+    control_plane_nodes::ControlPlaneNodes,
     judge::ETCDCTL,
     killed::{Ended, Place, run_until},
     load::{self, Load},
-    masters::Masters,
     pages::{self, Reading},
     stage::{Stage, said},
 };
@@ -24,7 +24,7 @@ const WITHIN: Duration = Duration::from_secs(120);
 
 /// A backup under load, its restore, and the loss of the quorum. The restore and the recovery are the commands of the guide.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let cluster = Masters::begin(stage, "live-restore", "172.31.76.0/24")?;
+    let cluster = ControlPlaneNodes::begin(stage, "live-restore", "172.31.76.0/24")?;
     let (file, hosts) = (cluster.file(), cluster.hosts());
     let token = populate(stage)?;
     let (backup, history) = under_load(stage, file)?;
@@ -99,14 +99,14 @@ fn under_load(stage: &mut Stage, file: &str) -> Result<(String, History)> {
 /// recovery. At last all control-plane nodes are lost.
 pub fn disaster(stage: &mut Stage) -> Result<()> {
     const PLACES: [Place; 6] = [
-        Place::standing(&["stepStarted", "restoreStaged"], 3),
-        Place::standing(&["stepStands", "restoreStopped"], 1),
-        Place::standing(&["stepStarted", "restoreInstalled"], 1),
-        Place::standing(&["stepStarted", "restoreStarted"], 1),
-        Place::standing(&["stepStarted", "guarded"], 1),
-        Place::standing(&["stepStarted", "restoreFinished"], 1),
+        Place::at_lines(&["stepStarted", "restoreStaged"], 3),
+        Place::at_lines(&["stepStands", "restoreStopped"], 1),
+        Place::at_lines(&["stepStarted", "restoreInstalled"], 1),
+        Place::at_lines(&["stepStarted", "restoreStarted"], 1),
+        Place::at_lines(&["stepStarted", "guarded"], 1),
+        Place::at_lines(&["stepStarted", "restoreFinished"], 1),
     ];
-    let cluster = Masters::begin(stage, "live-disaster", "172.31.77.0/24")?;
+    let cluster = ControlPlaneNodes::begin(stage, "live-disaster", "172.31.77.0/24")?;
     let (file, hosts) = (cluster.file(), cluster.hosts());
     let token = populate(stage)?;
     let (first, directory) = (create(stage, file)?, stage.directory.clone());

@@ -14,9 +14,10 @@ use crate::{
     bare::Bare,
     bring_up::healthy,
     conversion::{
-        Before, MASTERS, STRAGGLER, endpoint, file_with, new_kubeconfig, old_kubeconfig, pinned,
+        ACCEPT_OLD_ADDRESS, Before, CONTROL_PLANE, endpoint, file_with, new_kubeconfig,
+        old_kubeconfig, pinned,
     },
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::{Api, ETCDCTL, leader, members, voters},
     load::Load,
     stage::{Stage, said},
@@ -36,8 +37,13 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = &foreign.hosts;
     let workload = Workload::start(stage, &foreign)?;
     let shared: SocketAddr = format!("{SHARED}:6443").parse()?;
-    let file = &file(stage, hosts, &MASTERS)?;
-    pinned(stage, hosts, file, &[&MASTERS[..], &WORKERS[..]].concat())?;
+    let file = &file(stage, hosts, &CONTROL_PLANE)?;
+    pinned(
+        stage,
+        hosts,
+        file,
+        &[&CONTROL_PLANE[..], &WORKERS[..]].concat(),
+    )?;
 
     let old = old_kubeconfig(stage, hosts)?;
     let at_old = Load::start_at(&old, None, "quorate-live-old")?;
@@ -51,19 +57,26 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "-f",
         file,
     ])?;
-    held_by_one(stage, hosts, file, &MASTERS[..1], MASTER)?;
+    held_by_one(stage, hosts, file, &CONTROL_PLANE[..1], FIRST_NODE)?;
     let api = Api::of(stage, file, Some((&endpoint(NAME), SHARED)))?;
     let new = new_kubeconfig(stage, &old, file)?;
     let at_new = Load::start_at(&new, Some(shared), "quorate-live-new")?;
     let part_new = [("conversion, at the shared address", at_new.now())];
-    stage.succeed(&["convert", "--accept", STRAGGLER, "--yes", "-f", file])?;
+    stage.succeed(&[
+        "convert",
+        "--accept",
+        ACCEPT_OLD_ADDRESS,
+        "--yes",
+        "-f",
+        file,
+    ])?;
 
     healthy(stage, file, Duration::from_secs(120))?;
-    api.whole(stage, hosts, &MASTERS, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
     before.unharmed(stage, &foreign)?;
     workload.unharmed(stage)?;
     workload.reader_moves(stage, file)?;
-    held_by_one(stage, hosts, file, &MASTERS, MASTER)?;
+    held_by_one(stage, hosts, file, &CONTROL_PLANE, FIRST_NODE)?;
     let again = stage.succeed(&["apply", "--yes", "-f", file])?;
     stage.check(
         "`apply` has nothing to do",
@@ -87,7 +100,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
 /// Cuts the power of the first control-plane node. Returns the node that holds the shared address afterwards.
 fn loses_power(stage: &mut Stage, hosts: &Bare, api: &Api, shared: SocketAddr) -> Result<String> {
-    hosts.power_off(MASTER)?;
+    hosts.power_off(FIRST_NODE)?;
     let lost = Instant::now();
     let answers = || TcpStream::connect_timeout(&shared, Duration::from_millis(200)).is_ok();
     stage.wait(
@@ -102,10 +115,16 @@ fn loses_power(stage: &mut Stage, hosts: &Bare, api: &Api, shared: SocketAddr) -
     stage.wait(
         "the lost master is missed by the others",
         Duration::from_secs(120),
-        |stage| api.ready(stage).is_ok_and(|ready| !ready.contains(MASTER)),
+        |stage| {
+            api.ready(stage)
+                .is_ok_and(|ready| !ready.contains(FIRST_NODE))
+        },
     );
-    let others: BTreeSet<String> = MASTERS[1..].iter().map(|host| (*host).to_owned()).collect();
-    let holders = holders(hosts, &MASTERS[1..])?;
+    let others: BTreeSet<String> = CONTROL_PLANE[1..]
+        .iter()
+        .map(|host| (*host).to_owned())
+        .collect();
+    let holders = holders(hosts, &CONTROL_PLANE[1..])?;
     stage.check(
         &format!("one of the others holds the address: {holders:?}"),
         holders.len() == 1 && holders.is_subset(&others),
@@ -118,9 +137,9 @@ fn loses_power(stage: &mut Stage, hosts: &Bare, api: &Api, shared: SocketAddr) -
 
 /// The node comes back. It does not take the shared address from its current holder, and there is nothing left to do.
 fn comes_back(stage: &mut Stage, hosts: &Bare, file: &str, holder: &str) -> Result<()> {
-    hosts.power_on(MASTER)?;
+    hosts.power_on(FIRST_NODE)?;
     healthy(stage, file, Duration::from_secs(180))?;
-    held_by_one(stage, hosts, file, &MASTERS, holder)?;
+    held_by_one(stage, hosts, file, &CONTROL_PLANE, holder)?;
     let again = stage.succeed(&["apply", "--yes", "-f", file])?;
     stage.check(
         "`apply` has nothing to do when it is back",
@@ -131,21 +150,21 @@ fn comes_back(stage: &mut Stage, hosts: &Bare, file: &str, holder: &str) -> Resu
 
 /// Makes the node that is going to be replaced the etcd leader, too.
 fn leads(stage: &mut Stage, hosts: &Bare, host: &str) -> Result<()> {
-    let led = leader(hosts, &MASTERS)?;
+    let led = leader(hosts, &CONTROL_PLANE)?;
     if led != host {
         let members = members(hosts, host)?;
         let member = members.iter().find(|member| member.name == host);
         let id = &member.context("it is a member")?.id;
         hosts.run(&led, &format!("{ETCDCTL} move-leader {id}"))?;
     }
-    let now = leader(hosts, &MASTERS)?;
+    let now = leader(hosts, &CONTROL_PLANE)?;
     stage.check_eq(&format!("{host} leads etcd"), &now.as_str(), &host);
     Ok(())
 }
 
 /// Replaces the node that holds the shared address, and checks that nothing of the load balancer is left on it.
 fn replaced(stage: &mut Stage, hosts: &Bare, holder: &str) -> Result<()> {
-    let stay: Vec<&str> = MASTERS
+    let stay: Vec<&str> = CONTROL_PLANE
         .into_iter()
         .filter(|host| *host != holder)
         .chain([SPARE])
@@ -222,7 +241,7 @@ fn held_by_one(
     Ok(())
 }
 
-fn file(stage: &Stage, hosts: &Bare, masters: &[&str]) -> Result<String> {
+fn file(stage: &Stage, hosts: &Bare, control_plane_nodes: &[&str]) -> Result<String> {
     let balancer = format!("on: controlPlane, address: {SHARED}");
-    file_with(stage, hosts, NAME, &balancer, masters)
+    file_with(stage, hosts, NAME, &balancer, control_plane_nodes)
 }

@@ -10,7 +10,7 @@ use crate::{
     bare::Bare,
     bring_up::healthy,
     judge::{Api, listings, members, same},
-    leaver,
+    leaving_node,
     pages::{self, Reading},
     stage::{Stage, finish},
 };
@@ -116,14 +116,14 @@ fn swap(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     stage.succeed(&["trust", "-f", file, "--expect", &print])?;
     stage.succeed(&["replace", "cp-2", "--with", "cp-4", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(60))?;
-    let masters = ["cp-1", "cp-3", "cp-4"];
-    api.whole(stage, hosts, &masters, &["w-1"])?;
+    let control_plane_nodes = ["cp-1", "cp-3", "cp-4"];
+    api.whole(stage, hosts, &control_plane_nodes, &["w-1"])?;
     stage.check_eq(
         "etcd has no other member, says etcdctl",
         &members(hosts, "cp-1")?.len(),
-        &masters.len(),
+        &control_plane_nodes.len(),
     );
-    leaver::judge(stage, hosts, "cp-2");
+    leaving_node::judge(stage, hosts, "cp-2");
     api.no_join_secrets(stage)
 }
 

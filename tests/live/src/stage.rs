@@ -211,9 +211,11 @@ impl Stage {
             // After each manual change, the model may fail to derive the starting state of one plan.
             let mut unexplained = happened.iter().filter(by_hand);
             let followed = told.iter().filter(|run| match run.found {
-                Found::Empty | Found::GoesOn(_) | Found::Anew { instead: None, .. } => true,
+                Found::Empty | Found::GoesOn(_) | Found::Reconstructed { instead: None, .. } => {
+                    true
+                }
                 Found::Unexplained(_) => unexplained.next().is_some(),
-                Found::Anew { .. } | Found::Departed(_) | Found::Restore => false,
+                Found::Reconstructed { .. } | Found::Diverged(_) | Found::Restore => false,
             });
             let modelled = told
                 .iter()
@@ -273,19 +275,19 @@ impl Stage {
         &mut self,
         name: &str,
         subnet: &str,
-        masters: u8,
+        control_plane_nodes: u8,
         workers: u8,
     ) -> Result<String> {
         let file = self.cluster(&format!("{name}.yaml")).display().to_string();
         let bundle = self.bundle.display().to_string();
-        let (masters, workers) = (masters.to_string(), workers.to_string());
+        let (control_plane_nodes, workers) = (control_plane_nodes.to_string(), workers.to_string());
         self.succeed(&[
             "init",
             "--name",
             name,
             // The last release has only this name of the option.
             "--masters",
-            &masters,
+            &control_plane_nodes,
             "--workers",
             &workers,
             "--bundle",

@@ -158,7 +158,7 @@ pub fn existing(stage: &mut Stage) -> Result<()> {
     )?;
     let webhook = "{ apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: { name: gone }, webhooks: \
         [{ name: gone.example.org, sideEffects: None, admissionReviewVersions: [v1], clientConfig: { service: { namespace: default, name: gone } } }] }";
-    foreign.on_master(&format!("echo '---\n{webhook}' | kubectl create -f -"))?;
+    foreign.on_first_node(&format!("echo '---\n{webhook}' | kubectl create -f -"))?;
     name_new_version(stage, &file)?;
     let upgrade = ["upgrade", "--yes", "-f", &file];
     stops(
@@ -216,7 +216,7 @@ pub fn existing(stage: &mut Stage) -> Result<()> {
     stage.check(
         "kubeadm's configuration keeps its settings",
         foreign
-            .on_master("kubectl -n kube-system get cm kubeadm-config -o yaml")?
+            .on_first_node("kubectl -n kube-system get cm kubeadm-config -o yaml")?
             .contains("event-ttl"),
     );
     upgraded(stage, hosts, &file)

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::{
-    foreign::{Foreign, MASTER, WORKERS, official},
+    foreign::{FIRST_NODE, Foreign, WORKERS, official},
     stage::Stage,
 };
 
@@ -167,12 +167,12 @@ impl<'a> Workload<'a> {
             .replace("PAUSE", &official(stage, "pause")?)
             .replace("READER_ON", WORKERS[0])
             .replace("CONNECTED_ON", CONNECTED_ON);
-        foreign.on_master(&format!(
+        foreign.on_first_node(&format!(
             "kubectl apply -f - >/dev/null <<'END'{objects}END"
         ))?;
         stage.wait("the workload runs", Duration::from_secs(120), |_| {
             foreign
-                .on_master("kubectl -n app get pods --no-headers")
+                .on_first_node("kubectl -n app get pods --no-headers")
                 .is_ok_and(|pods| {
                     let runs = |line: &&str| line.contains("1/1") && line.contains("Running");
                     pods.lines().filter(runs).count() == 4
@@ -187,7 +187,7 @@ impl<'a> Workload<'a> {
             let python = format!("python3 /root/{program}.py");
             in_pod(foreign, "app", pod, node, program, &python)?;
         }
-        foreign.on_master(&format!(
+        foreign.on_first_node(&format!(
             "kubeadm kubeconfig user --client-name jane --config /root/kubeadm.yaml >{READERS} 2>/dev/null"
         ))?;
         stage.wait("all of it is used", Duration::from_secs(60), |_| {
@@ -199,7 +199,9 @@ impl<'a> Workload<'a> {
 
     /// The content of the user's kubeconfig.
     pub fn readers_kubeconfig(&self) -> Result<String> {
-        self.foreign.hosts.run(MASTER, &format!("cat {READERS}"))
+        self.foreign
+            .hosts
+            .run(FIRST_NODE, &format!("cat {READERS}"))
     }
 
     fn through(&self) -> Result<Value> {
@@ -313,7 +315,7 @@ pub fn in_pod(
     unit: &str,
     program: &str,
 ) -> Result<()> {
-    let uid = foreign.on_master(&format!(
+    let uid = foreign.on_first_node(&format!(
         "kubectl -n {namespace} get pod {pod} -o jsonpath='{{.metadata.uid}}'"
     ))?;
     // Find the process whose root has the mounted Secrets, or otherwise the pause process. Both are in the pod's network namespace.

@@ -108,17 +108,17 @@ async fn only_the_authorities_that_are_named_are_trusted() {
     if !alone("tls::only_the_authorities_that_are_named_are_trusted") {
         return;
     }
-    let (server, stranger) = (Server::start().await, Server::start().await);
+    let (server, outsider) = (Server::start().await, Server::start().await);
     let ours = file(&server.authority);
     let ours = ours.path().to_str().unwrap();
     let aws = server.client("localhost", ours).await;
     assert!(aws.target_health(&group(), SOON).await.unwrap().is_empty());
     assert_eq!(server.connections.load(Ordering::SeqCst), 1);
     // With another CA or another name, the client does not send the request and does not retry.
-    let aws = stranger.client("localhost", ours).await;
+    let aws = outsider.client("localhost", ours).await;
     let err = failure(&aws).await;
     assert!(matches!(err, HttpError::Tls { .. }), "{err:?}");
-    assert_eq!(stranger.connections.load(Ordering::SeqCst), 1);
+    assert_eq!(outsider.connections.load(Ordering::SeqCst), 1);
     let aws = server.client("127.0.0.1", ours).await;
     let err = failure(&aws).await;
     assert!(matches!(err, HttpError::Tls { .. }), "{err:?}");

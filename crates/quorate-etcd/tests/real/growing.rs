@@ -9,11 +9,13 @@ use crate::lab::{Lab, SOON, eventually};
 #[tokio::test(flavor = "multi_thread")]
 async fn one_grows_to_three_by_learners() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
-    let founder = &m1.members(true, SOON).await.unwrap()[0];
-    assert!(founder.has_started() && !founder.is_learner && founder.name == "m1");
-    assert_eq!(founder.client_urls, [lab.client_url(1)]);
+    let initial_member = &m1.members(true, SOON).await.unwrap()[0];
+    assert!(
+        initial_member.has_started() && !initial_member.is_learner && initial_member.name == "m1"
+    );
+    assert_eq!(initial_member.client_urls, [lab.client_url(1)]);
 
     // The only member is a quorum by itself. It has no peers to be connected to, so the first learner does not have to wait 5 s.
     let added = m1.member_add_learner(&lab.peer_url(2), SOON).await.unwrap();
@@ -73,10 +75,10 @@ async fn one_grows_to_three_by_learners() {
     let again = m1.member_promote(added.id, SOON).await.unwrap_err();
     assert!(matches!(again, EtcdError::NotALearner), "{again:?}");
     // The leader tracks no progress for an unknown ID. etcd checks that before anything else.
-    let stranger = m1.member_promote(MemberId(7), SOON).await.unwrap_err();
+    let outsider = m1.member_promote(MemberId(7), SOON).await.unwrap_err();
     assert!(
-        matches!(stranger, EtcdError::MemberNotFound),
-        "{stranger:?}"
+        matches!(outsider, EtcdError::MemberNotFound),
+        "{outsider:?}"
     );
 
     // Two voters: etcd refuses the next member until they have been connected for 5 s.
@@ -114,7 +116,7 @@ async fn one_grows_to_three_by_learners() {
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_needs_a_majority_of_the_larger_cluster() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1, 2, 3], &[]).await;
+    lab.bootstrap(&[1, 2, 3], &[]).await;
     let m1 = lab.client(1);
     // All three have been connected for 5 s, so etcd accepts the learner. The test removes it again.
     let learner = eventually(Duration::from_secs(20), "a learner is accepted", || async {
@@ -139,7 +141,7 @@ async fn adding_needs_a_majority_of_the_larger_cluster() {
 async fn five_with_one_down_still_take_a_member() {
     let Some(mut lab) = Lab::new() else { return };
     let all = [1, 2, 3, 4, 5];
-    lab.found(&all, &[]).await;
+    lab.bootstrap(&all, &[]).await;
     lab.kill(5);
     let m1 = lab.client(1);
     // Of six members four are connected, which is a majority. Up to 3.6.10 and 3.5.29 etcd required all of them.
@@ -175,7 +177,7 @@ async fn five_with_one_down_still_take_a_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_learner_is_promoted_and_takes_the_quorum_with_it() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     let added = m1.member_add_learner(&lab.peer_url(2), SOON).await.unwrap();
     lab.start(2, "existing", &[1, 2], &[]);
@@ -211,9 +213,9 @@ async fn a_dead_learner_is_promoted_and_takes_the_quorum_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_joiner_names_exactly_the_members() {
+async fn a_joining_node_names_exactly_the_members() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     let added = m1.member_add_learner(&lab.peer_url(4), SOON).await.unwrap();
     for (members, last_words) in [
@@ -261,7 +263,7 @@ async fn a_joiner_names_exactly_the_members() {
 #[tokio::test(flavor = "multi_thread")]
 async fn within_one_second_an_id_comes_back() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     let url = lab.peer_url(2);
     // Three calls take milliseconds. If they cross the boundary of a second, etcd accepts the member, and the next attempt starts early in a second.

@@ -232,7 +232,7 @@ impl Lab {
     }
 
     /// Bootstraps a cluster of these members and waits until they agree on a leader.
-    pub async fn found(&mut self, members: &[u8], more: &[&str]) {
+    pub async fn bootstrap(&mut self, members: &[u8], more: &[&str]) {
         for n in members {
             self.start(*n, "new", members, more);
         }
@@ -242,7 +242,7 @@ impl Lab {
     }
 
     /// Bootstraps a cluster of these members and `full`, and fills `full` until it exceeds its quota. The others do not.
-    pub async fn found_with_a_full_one(&mut self, others: &[u8], full: u8) -> Alarm {
+    pub async fn bootstrap_with_a_full_one(&mut self, others: &[u8], full: u8) -> Alarm {
         let all: Vec<u8> = others.iter().copied().chain([full]).collect();
         for n in others {
             self.start(*n, "new", &all, &[]);

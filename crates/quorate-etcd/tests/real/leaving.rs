@@ -9,7 +9,7 @@ use crate::lab::{Lab, SOON, eventually};
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_judges_the_members_that_are_connected() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1, 2, 3], &[]).await;
+    lab.bootstrap(&[1, 2, 3], &[]).await;
     let m1 = lab.client(1);
     let id = async |n: u8| {
         m1.members(false, SOON)
@@ -76,7 +76,7 @@ async fn removing_judges_the_members_that_are_connected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_voters_and_one() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     let one = m1.status(SOON).await.unwrap().member_id;
     let last = m1.member_remove(one, SOON).await.unwrap_err();
@@ -106,7 +106,7 @@ async fn two_voters_and_one() {
 async fn a_voter_without_its_data_stays_out_while_a_leader_remembers_it() {
     let Some(mut lab) = Lab::new() else { return };
     let all = [1, 2, 3];
-    lab.found(&all, &[]).await;
+    lab.bootstrap(&all, &[]).await;
     let m1 = lab.client(1);
     lab.lead(1, &all).await;
     m1.put(b"a", b"1", SOON).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_voter_without_its_data_stays_out_while_a_leader_remembers_it() {
 async fn a_voter_without_its_data_is_back_after_an_election() {
     let Some(mut lab) = Lab::new() else { return };
     let all = [1, 2, 3];
-    lab.found(&all, &[]).await;
+    lab.bootstrap(&all, &[]).await;
     lab.lead(3, &all).await;
     let m3 = lab.client(3);
     m3.put(b"a", b"1", SOON).await.unwrap();
@@ -164,7 +164,7 @@ async fn a_voter_without_its_data_is_back_after_an_election() {
 #[tokio::test(flavor = "multi_thread")]
 async fn peer_urls_are_updated_and_unique() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1, 2, 3], &[]).await;
+    lab.bootstrap(&[1, 2, 3], &[]).await;
     let m1 = lab.client(1);
     let two = lab.client(2).status(SOON).await.unwrap().member_id;
     let taken = m1
@@ -172,13 +172,13 @@ async fn peer_urls_are_updated_and_unique() {
         .await
         .unwrap_err();
     assert!(matches!(taken, EtcdError::PeerUrlExists), "{taken:?}");
-    let stranger = m1
+    let outsider = m1
         .member_update(MemberId(7), &[lab.peer_url(6)], SOON)
         .await
         .unwrap_err();
     assert!(
-        matches!(stranger, EtcdError::MemberNotFound),
-        "{stranger:?}"
+        matches!(outsider, EtcdError::MemberNotFound),
+        "{outsider:?}"
     );
     let urls = [lab.peer_url(2), lab.peer_url(5)];
     m1.member_update(two, &urls, SOON).await.unwrap();
@@ -194,16 +194,16 @@ async fn peer_urls_are_updated_and_unique() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_without_its_data_founds_again_when_it_is_alone() {
+async fn an_initial_member_without_its_data_bootstraps_again_when_it_is_alone() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     m1.put(b"precious", b"1", SOON).await.unwrap();
     let before = m1.status(SOON).await.unwrap();
     lab.kill(1);
     std::fs::remove_dir_all(lab.path("m1")).unwrap();
     // kubeadm's static Pod manifest of the first control-plane node has exactly these flags and keeps them.
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let after = eventually(SOON, "the new m1 answers", || async {
         m1.status(SOON).await.ok()
     })

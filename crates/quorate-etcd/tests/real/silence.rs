@@ -11,15 +11,15 @@ use quorate_etcd::{Client, ConnectError, EtcdError, Hello, Timeouts, answers};
 use crate::lab::{Authority, Lab, SOON, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_are_told_apart_from_silence() {
+async fn foreign_certificates_are_told_apart_from_silence() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
-    let stranger = Authority::new("somebody-else");
+    lab.bootstrap(&[1], &[]).await;
+    let outsider = Authority::new("somebody-else");
 
     // The client does not trust the member's CA.
     let client = Client::connect(
         &lab.client_url(1),
-        Some(&stranger.client(&lab.authority)),
+        Some(&outsider.client(&lab.authority)),
         Timeouts::default(),
     )
     .unwrap();
@@ -41,7 +41,7 @@ async fn strangers_are_told_apart_from_silence() {
     // The member does not trust the client's CA.
     let client = Client::connect(
         &lab.client_url(1),
-        Some(&lab.authority.client(&stranger)),
+        Some(&lab.authority.client(&outsider)),
         Timeouts::default(),
     )
     .unwrap();
@@ -104,7 +104,7 @@ async fn strangers_are_told_apart_from_silence() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_member_is_a_deadline() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     m1.status(SOON).await.unwrap();
     lab.signal(1, Signal::SIGSTOP);
@@ -156,7 +156,7 @@ async fn a_stopped_member_is_a_deadline() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_quorum_a_member_still_says_so() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1, 2, 3], &[]).await;
+    lab.bootstrap(&[1, 2, 3], &[]).await;
     lab.leader(&[1, 2, 3]).await;
     let m1 = lab.client(1);
     lab.kill(2);
@@ -205,7 +205,7 @@ async fn without_a_quorum_a_member_still_says_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn hellos_are_answered_without_a_certificate() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     for port in [2379, 2380] {
         let address = SocketAddr::new(lab.ip(1).into(), port);
         for hello in [Hello::Small, Hello::Full] {

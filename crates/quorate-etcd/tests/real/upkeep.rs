@@ -11,7 +11,7 @@ use crate::lab::{Lab, SOON, eventually};
 async fn leadership_moves_only_from_the_leader_to_a_voter() {
     let Some(mut lab) = Lab::new() else { return };
     let all = [1, 2, 3];
-    lab.found(&all, &[]).await;
+    lab.bootstrap(&all, &[]).await;
     let leader = lab.leader(&all).await;
     let other = all
         .into_iter()
@@ -24,12 +24,12 @@ async fn leadership_moves_only_from_the_leader_to_a_voter() {
         .await
         .unwrap_err();
     assert!(matches!(not_leader, EtcdError::NotLeader), "{not_leader:?}");
-    let stranger = lab
+    let outsider = lab
         .client(leader)
         .move_leader(MemberId(7), SOON)
         .await
         .unwrap_err();
-    assert!(matches!(stranger, EtcdError::BadTransferee), "{stranger:?}");
+    assert!(matches!(outsider, EtcdError::BadTransferee), "{outsider:?}");
     lab.client(leader).move_leader(target, SOON).await.unwrap();
     assert_eq!(lab.leader(&all).await, other);
     assert!(lab.client(other).status(SOON).await.unwrap().is_leader());
@@ -56,7 +56,7 @@ async fn leadership_moves_only_from_the_leader_to_a_voter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     assert_eq!(m1.get(b"/a/1", SOON).await.unwrap(), None);
     let mut revisions = Vec::new();
@@ -98,7 +98,8 @@ async fn keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_quota_rings_an_alarm_until_it_is_disarmed() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &["--quota-backend-bytes", "2000000"]).await;
+    lab.bootstrap(&[1], &["--quota-backend-bytes", "2000000"])
+        .await;
     let m1 = lab.client(1);
     assert_eq!(m1.alarms(SOON).await.unwrap(), []);
     assert_eq!(m1.status(SOON).await.unwrap().db_size_quota, 2_000_000);
@@ -150,7 +151,7 @@ async fn the_quota_rings_an_alarm_until_it_is_disarmed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alarm_is_told_by_everybody_and_outlives_its_member() {
     let Some(mut lab) = Lab::new() else { return };
-    let alarm = lab.found_with_a_full_one(&[1, 2], 3).await;
+    let alarm = lab.bootstrap_with_a_full_one(&[1, 2], 3).await;
     for n in [1, 2, 3] {
         let repeated = eventually(SOON, "its status has the alarm", || async {
             let status = lab.client(n).status(SOON).await.ok()?;
@@ -180,7 +181,7 @@ async fn an_alarm_is_told_by_everybody_and_outlives_its_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_proves_itself_and_restores() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1], &[]).await;
+    lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     for n in 0..200 {
         m1.put(format!("/s/{n:03}").as_bytes(), &vec![b'x'; 5_000], SOON)
@@ -237,7 +238,7 @@ async fn a_snapshot_proves_itself_and_restores() {
         "{}",
         String::from_utf8_lossy(&restored.stderr)
     );
-    lab.found(&[2], &[]).await;
+    lab.bootstrap(&[2], &[]).await;
     assert_eq!(
         lab.client(2)
             .get_prefix(b"/s/", 1, SOON)

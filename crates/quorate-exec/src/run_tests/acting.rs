@@ -15,7 +15,7 @@ async fn nothing_to_do_is_done_without_a_fence() {
 async fn a_plan_that_breaks_a_rule_is_refused_and_touches_nothing() {
     let fake = Fake::default();
     let wrong = Step {
-        handover: Some(Handover::CaSet { from: node("cp-2") }),
+        secret_transfer: Some(SecretTransfer::CaSet { from: node("cp-2") }),
         ..step("cp-2", "b")
     };
     let whole = plan_of(vec![
@@ -305,7 +305,7 @@ async fn a_plan_that_departs_is_refused_and_a_moment_s_confusion_is_not() {
         let (verdict, _) = {
             let mut looks = 0;
             let mut watch = |event: &Event| {
-                if matches!(event, Event::StepStands { .. }) {
+                if matches!(event, Event::StepSatisfied { .. }) {
                     looks += 1;
                     if looks == 1 {
                         WHOLE.set(other.clone());
@@ -404,7 +404,7 @@ async fn what_cannot_be_seen_gets_a_moment_and_is_no_refusal() {
         } else {
             assert_eq!(
                 verdict,
-                Verdict::Unseen {
+                Verdict::Unknown {
                     missing: vec![
                         "host cp-1 could not be checked: cp-1 does not answer: silent".into()
                     ]
@@ -432,10 +432,10 @@ async fn observing_asks_only_machines_that_can_answer() {
     fake.silent
         .borrow_mut()
         .extend([node("cp-1"), node("cp-2")]);
-    let world = World::new(&fake, &fake);
+    let world = Environment::new(&fake, &fake);
     let seen = crate::observe(&world, &intent()).await;
-    let blank = seen.host(&node("cp-1")).unwrap();
-    assert_eq!(*blank, HostFacts::blank(&node("cp-1")));
+    let empty = seen.host(&node("cp-1")).unwrap();
+    assert_eq!(*empty, HostFacts::empty(&node("cp-1")));
     assert_eq!(seen.etcd_at(&node("cp-1")), Ok(None));
     assert_eq!(seen.api_at(&node("cp-1")), Ok(None));
     assert_eq!(

@@ -32,7 +32,7 @@ async fn a_host_that_does_not_acknowledge_is_not_acted_on() {
     let fake = Fake::default();
     fake.silent.borrow_mut().insert(node("cp-3"));
     let (verdict, _) = run_on(&fake, whole.clone()).await;
-    assert!(matches!(verdict, Verdict::Unseen { .. }), "{verdict:?}");
+    assert!(matches!(verdict, Verdict::Unknown { .. }), "{verdict:?}");
     assert!(!fake.log().iter().any(|line| line.contains("begins")));
 
     // Without a majority, the run waits, takes no lock and does nothing.
@@ -41,7 +41,7 @@ async fn a_host_that_does_not_acknowledge_is_not_acted_on() {
         .borrow_mut()
         .extend([node("cp-3"), node("cp-2")]);
     let (verdict, events) = run_on(&fake, whole.clone()).await;
-    let Verdict::Unseen { missing } = verdict else {
+    let Verdict::Unknown { missing } = verdict else {
         panic!("{verdict:?}")
     };
     assert!(
@@ -155,7 +155,7 @@ async fn an_operation_in_force_is_not_taken_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_is_outranked_does_nothing_more() {
+async fn whoever_is_superseded_does_nothing_more() {
     let fake = Fake::default();
     *fake.fault.borrow_mut() = Some(Box::new(|fake, on, _, _| {
         if *on == node("cp-1") {
@@ -221,19 +221,19 @@ async fn machines_are_made_side_by_side_and_claimed_before_their_first_action() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn masters_that_leave_belong_to_the_old_ones() {
+async fn control_plane_nodes_that_leave_belong_to_the_old_ones() {
     let fake = Fake::default();
     fake.etcd_runs.set(true);
-    let leavers = ["cp-4", "cp-5"].map(node);
-    for leaver in &leavers {
-        let blank = HostFacts::blank(leaver);
-        fake.facts.borrow_mut().insert(leaver.clone(), blank);
+    let leaving_nodes = ["cp-4", "cp-5"].map(node);
+    for leaving_node in &leaving_nodes {
+        let empty = HostFacts::empty(leaving_node);
+        fake.facts.borrow_mut().insert(leaving_node.clone(), empty);
     }
     let mut wanted = intent();
     let machine = wanted.spec.control_plane[&node("cp-1")].clone();
-    let retired = leavers.clone().map(|node| (node, machine.clone()));
-    wanted.retired.extend(retired);
-    let world = World::new(&fake, &fake);
+    let removed_from_spec = leaving_nodes.clone().map(|node| (node, machine.clone()));
+    wanted.removed_from_spec.extend(removed_from_spec);
+    let world = Environment::new(&fake, &fake);
     let whole = plan_of(vec![stage("S", vec![step("cp-1", "a")])]);
     let operator = crate::identity::operator("r");
     let take = async || {
@@ -272,7 +272,7 @@ async fn a_machine_is_stopped_after_its_fence_was_given_back() {
 async fn what_one_host_gives_another_is_sealed_to_it() {
     let fake = Fake::default();
     let mut given = step("cp-2", "a");
-    given.handover = Some(Handover::CaSet { from: node("cp-1") });
+    given.secret_transfer = Some(SecretTransfer::CaSet { from: node("cp-1") });
     let (verdict, _) = run_on(&fake, plan_of(vec![stage("S", vec![given])])).await;
     assert_eq!(verdict, Verdict::Done);
     let log = fake.log();
@@ -287,7 +287,7 @@ async fn before_the_cloud_is_asked_a_majority_confirms_the_fence_and_nobody_deni
     let fake = Fake::default();
     let hosts = &fake;
     let whole = plan_of(vec![stage("S", vec![step("cp-1", "a")])]);
-    let seen = crate::observe(&World::new(hosts, hosts), &intent()).await;
+    let seen = crate::observe(&Environment::new(hosts, hosts), &intent()).await;
     let held = crate::fence::take(&hosts, &seen, &intent(), &whole, &operator()).await;
     let held = held.expect("nobody else is at it");
     let confirm = async || {
@@ -306,11 +306,11 @@ async fn before_the_cloud_is_asked_a_majority_confirms_the_fence_and_nobody_deni
     );
     // A single host that reports another operator outweighs all others.
     fake.silent.borrow_mut().clear();
-    let outranked = Fencing {
+    let superseded = Fencing {
         highest: Fence(99),
         ..Fencing::default()
     };
-    fake.set_fencing(&node("cp-3"), outranked);
+    fake.set_fencing(&node("cp-3"), superseded);
     let said = confirm().await.unwrap_err();
     assert!(said.starts_with("lock-lost: "), "{said}");
 }

@@ -7,8 +7,8 @@ mod stopping;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
-    Change, Claim, Ensure, Fence, Goal, Handover, HostState, InfraState, MemberId, Missing,
-    NodeName, Place, Reason, Request, Sealed, Seen, Status,
+    Change, Claim, Ensure, Fence, Goal, HostState, InfraState, MemberId, Missing, NodeName, Place,
+    Reason, Request, Sealed, SecretTransfer, Seen, Status,
     admit::Recipient,
     intent::BundleRef,
     observation::{
@@ -44,7 +44,7 @@ pub(crate) fn intent() -> Intent {
         binary: "q".into(),
         goal: Goal::Converge,
         accepted: BTreeSet::new(),
-        retired: BTreeMap::new(),
+        removed_from_spec: BTreeMap::new(),
         own_recipients: Vec::new(),
         whole: None,
     }
@@ -59,7 +59,7 @@ fn step(on: &str, id: &str) -> Step {
     Step {
         on: Place::Host(node(on)),
         ensure: Ensure::Host(HostState::Bundle(state::Bundle { id: id.into() })),
-        handover: None,
+        secret_transfer: None,
         because: Reason::Prerequisite,
     }
 }
@@ -71,7 +71,7 @@ fn machine_step(name: &str) -> Step {
             node: node(name),
             address: [10, 0, 0, 1].into(),
         }),
-        handover: None,
+        secret_transfer: None,
         because: Reason::Wanted,
     }
 }
@@ -158,7 +158,7 @@ impl Default for Fake {
             facts: RefCell::new(
                 nodes
                     .into_iter()
-                    .map(|node| (node.clone(), HostFacts::blank(&node)))
+                    .map(|node| (node.clone(), HostFacts::empty(&node)))
                     .collect(),
             ),
             power: RefCell::default(),
@@ -306,7 +306,7 @@ impl Hosts for &Fake {
     async fn seal(
         &self,
         _fence: Fence,
-        what: &Handover,
+        what: &SecretTransfer,
         to: &Recipient,
     ) -> Result<Sealed, HostError> {
         self.note(format!("{} sealed to {}", what.from(), to.0));
@@ -434,7 +434,7 @@ async fn run_with(
     watch: &mut dyn FnMut(&Event),
 ) -> (Verdict, Vec<Event>) {
     WHOLE.set(whole.clone());
-    let world = World::new(fake, fake);
+    let world = Environment::new(fake, fake);
     let mut events = Vec::new();
     let verdict = run_planned(
         planned,
@@ -469,7 +469,7 @@ fn words(events: &[Event]) -> Vec<String> {
             let word = json["event"].as_str().unwrap().to_owned();
             match event {
                 Event::StepStarted { step }
-                | Event::StepStands { step, .. }
+                | Event::StepSatisfied { step, .. }
                 | Event::StepFailed { step, .. }
                 | Event::StepProgress { step, .. } => format!("{word} {}", step.on),
                 Event::StageStarted { number, .. } => format!("{word} {number}"),

@@ -52,7 +52,7 @@ async fn stopping_at_a_safe_point_leaves_the_rest() {
     let fake = Fake::default();
     let stop = StopSignal::new();
     let mut changing = whole;
-    changing.stages[0].change = Some(Change::Found {
+    changing.stages[0].change = Some(Change::Bootstrap {
         nodes: [node("cp-1")].into(),
     });
     let mut watch = |event: &Event| {

@@ -17,8 +17,8 @@ use quorate_exec::{
     Backups, Control, HostError, Hosts as _, Look, NodeBinary, SshAccess, SshHosts, SshSettings,
 };
 use quorate_plan::{
-    Change, Claim, Fence, Handover, HostState, NodeName, Observation, Operator, Request, Sealed,
-    Seen, observation::HostReport, state,
+    Change, Claim, Fence, HostState, NodeName, Observation, Operator, Request, Sealed,
+    SecretTransfer, Seen, observation::HostReport, state,
 };
 use sha2::{Digest as _, Sha256};
 use sshd::Sshd;
@@ -189,7 +189,7 @@ impl Rig {
             sealed,
             receipt: None,
             accepted: Default::default(),
-            testimony: Observation::default(),
+            peer_observations: Observation::default(),
         };
         let end = self
             .hosts
@@ -464,7 +464,7 @@ async fn calls() {
         .expect_err("refused");
     assert!(matches!(error, HostError::Refused { .. }), "{error:?}");
     let recipient = rig.hosts.recipient(&node()).await.expect("a recipient");
-    let what = Handover::CaSet { from: node() };
+    let what = SecretTransfer::CaSet { from: node() };
     let sealed = rig
         .hosts
         .seal(Fence(7), &what, &recipient)

@@ -105,7 +105,7 @@ fn ensure(request: &Request) {
 
 fn report() -> HostReport {
     HostReport {
-        facts: HostFacts::blank(&"cp-1".parse().expect("a name")),
+        facts: HostFacts::empty(&"cp-1".parse().expect("a name")),
         etcd: Seen::now(None),
         api: Seen::now(None),
     }

@@ -63,13 +63,13 @@ async fn the_reason_tls_fails_is_named() {
     for server in [&wrong_name, &expired, &early] {
         failures.push(server.client().get("/", SOON).await.unwrap_err());
     }
-    let stranger = Kubeconfig::new(
+    let outsider = Kubeconfig::new(
         "https://api.test:6443",
         Authority::new("somebody-else").pem.into_bytes(),
         Credentials::None,
     );
     failures.push(
-        Client::new(&stranger, Some(wrong_name.address))
+        Client::new(&outsider, Some(wrong_name.address))
             .unwrap()
             .get("/", SOON)
             .await

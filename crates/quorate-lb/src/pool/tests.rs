@@ -168,7 +168,7 @@ async fn the_last_good_one_is_not_drained_unless_forced() {
         .to_string();
     assert!(refused.contains("others: a (up, drained)"), "{refused}");
     rig.pool.set_drained("b", true, true).expect("forced");
-    assert!(rig.pool.standings().iter().all(|standing| standing.drained));
+    assert!(rig.pool.saved_backends().iter().all(|saved| saved.drained));
     assert!(
         !rig.pool.fail_open(),
         "drained by request is not failing open"

@@ -57,9 +57,9 @@ impl Held {
     /// Checks that the connection still works.
     pub async fn alive(&mut self) -> std::io::Result<()> {
         self.stream.write_all(b"ping!").await?;
-        let mut heard = [0; 5];
-        within("an echo", self.stream.read_exact(&mut heard)).await?;
-        assert_eq!(&heard, b"ping!");
+        let mut received = [0; 5];
+        within("an echo", self.stream.read_exact(&mut received)).await?;
+        assert_eq!(&received, b"ping!");
         Ok(())
     }
 

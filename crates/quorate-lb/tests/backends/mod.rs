@@ -253,16 +253,19 @@ impl Serving {
 
     /// Serves `/readyz` on one connection.
     async fn asked(mut self, mut stream: TlsStream<TcpStream>) -> std::io::Result<()> {
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         loop {
             self.thawed().await;
-            heard.push(stream.read_u8().await?);
-            if !heard.ends_with(b"\r\n\r\n") {
+            received.push(stream.read_u8().await?);
+            if !received.ends_with(b"\r\n\r\n") {
                 continue;
             }
             self.thawed().await;
-            assert!(heard.starts_with(b"GET /readyz HTTP/1.1\r\n"), "{heard:?}");
-            heard.clear();
+            assert!(
+                received.starts_with(b"GET /readyz HTTP/1.1\r\n"),
+                "{received:?}"
+            );
+            received.clear();
             self.seen.readyz.fetch_add(1, Ordering::SeqCst);
             let (code, text) = match *self.modes.borrow() {
                 Mode::NotReady => ("500 Internal Server Error", "[-]etcd failed\u{1b}[2J"),

@@ -11,7 +11,7 @@ use crate::client::{Held, hold, until, within};
 use crate::{Rig, all_up, backend, becomes};
 
 #[tokio::test]
-async fn a_refused_dial_is_tried_elsewhere_unseen() {
+async fn a_refused_dial_is_tried_elsewhere_unnoticed() {
     let rig = Rig::new();
     let fakes = rig.fakes(&["a", "b"]);
     let balancer = rig.balancer(rig.config(&[&fakes[0], &fakes[1]])).await;

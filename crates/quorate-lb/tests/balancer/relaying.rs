@@ -59,7 +59,7 @@ async fn a_large_download_to_a_slow_reader_arrives_whole() {
         .expect("written");
     // Nothing reads for a while, so every buffer on the way fills up and has to wait for the reader.
     tokio::time::sleep(Duration::from_millis(300)).await;
-    let mut heard = Sum::default();
+    let mut received = Sum::default();
     let mut buffer = vec![0; 300_000];
     loop {
         match within("bytes", stream.read(&mut buffer))
@@ -67,14 +67,14 @@ async fn a_large_download_to_a_slow_reader_arrives_whole() {
             .expect("read")
         {
             0 => break,
-            count => heard.consume(&buffer[..count]),
+            count => received.consume(&buffer[..count]),
         }
     }
     let mut sent = Sum::default();
     while sent.count < count as u64 {
         sent.produce((count - sent.count as usize).min(100_000));
     }
-    assert_eq!(heard.shown(), sent.shown());
+    assert_eq!(received.shown(), sent.shown());
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn both_directions_at_once() {
         writes.shutdown().await.expect("shut");
         sum
     });
-    let mut heard = Sum::default();
+    let mut received = Sum::default();
     let mut buffer = vec![0; 50_000];
     loop {
         match within("bytes", reads.read(&mut buffer))
@@ -105,10 +105,10 @@ async fn both_directions_at_once() {
             .expect("read")
         {
             0 => break,
-            count => heard.consume(&buffer[..count]),
+            count => received.consume(&buffer[..count]),
         }
     }
-    assert_eq!(heard.shown(), writing.await.expect("written").shown());
+    assert_eq!(received.shown(), writing.await.expect("written").shown());
 }
 
 #[tokio::test]

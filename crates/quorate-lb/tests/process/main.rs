@@ -184,7 +184,7 @@ impl Rig {
                 Err(err) => panic!("systemd never heard {line}: {err}; log:\n{}", self.log()),
             };
             let text = String::from_utf8_lossy(&buffer[..count]);
-            if text.lines().any(|heard| heard == line) {
+            if text.lines().any(|received| received == line) {
                 return;
             }
         }
@@ -506,7 +506,7 @@ async fn download(listen: SocketAddr, count: u64, first: Duration) {
         .await
         .expect("written");
     tokio::time::sleep(first).await;
-    let mut heard = Sum::default();
+    let mut received = Sum::default();
     let mut buffer = vec![0; 200_000];
     loop {
         match within("bytes", stream.read(&mut buffer))
@@ -514,14 +514,14 @@ async fn download(listen: SocketAddr, count: u64, first: Duration) {
             .expect("read")
         {
             0 => break,
-            count => heard.consume(&buffer[..count]),
+            count => received.consume(&buffer[..count]),
         }
     }
     let mut sent = Sum::default();
     while sent.count < count {
         sent.produce((count - sent.count).min(100_000) as usize);
     }
-    assert_eq!(heard.shown(), sent.shown());
+    assert_eq!(received.shown(), sent.shown());
 }
 
 async fn upload(listen: SocketAddr, count: u64, progress: Arc<AtomicU64>) {

@@ -238,7 +238,7 @@ async fn power_can_go_and_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cuts_stop_one_direction_and_mending_ends_them() {
+async fn cuts_stop_one_direction_and_healing_ends_them() {
     let Some(rig) = Rig::new().await else { return };
     let (cluster, hosts) = rig.cluster("cuts", 2).await;
     let [one, two] = [&hosts[0], &hosts[1]];
@@ -262,7 +262,7 @@ async fn cuts_stop_one_direction_and_mending_ends_them() {
         seen.iter().all(|status| status.cuts.iter().eq([&cut])),
         "{seen:?}"
     );
-    cluster.mend([cut.clone()]).await.expect("mended");
+    cluster.heal([cut.clone()]).await.expect("mended");
     assert!(
         reaches(&cluster, one, two, "mended").await,
         "one does not reach two again"
@@ -292,16 +292,16 @@ async fn cuts_stop_one_direction_and_mending_ends_them() {
     cluster.power_off(one).await.expect("off");
     cluster.power_on(one).await.expect("on");
     assert_eq!(cluster.cuts().await.expect("seen").len(), 2);
-    cluster.mend_all().await.expect("mended");
+    cluster.heal_all().await.expect("mended");
     cluster.booted(one, BOOT).await.expect("it answers again");
 
     let isolation = cluster.isolation(two, false).await.expect("planned");
     assert_eq!(isolation.len(), 2);
-    let stranger = cluster
+    let outsider = cluster
         .cut([Cut::one_way(host("nobody"), two.clone())])
         .await
         .expect_err("no such host");
-    assert!(matches!(stranger, Error::NoSuchHost { .. }), "{stranger}");
+    assert!(matches!(outsider, Error::NoSuchHost { .. }), "{outsider}");
     cluster.cut(isolation).await.expect("cut");
     cluster.destroy_host(two).await.expect("destroyed");
     assert!(

@@ -6,8 +6,8 @@ use prost::Message;
 use quorate_etcd::Client;
 use quorate_plan::{
     backup::{BackupDescription, BackupSummary},
+    dry_run::FILES,
     observation::{HostReport, KubeadmConfig, Manifest},
-    rehearsal::FILES,
     state::ADOPTED,
 };
 

@@ -195,7 +195,13 @@ async fn observe(paths: &Paths, cluster: &ClusterName) -> Result<HostReport, Act
         etcd_device: None,
         conversion: None,
     };
-    let report = Box::pin(facts::report(paths, &look, "", &facts::Heard::default())).await;
+    let report = Box::pin(facts::report(
+        paths,
+        &look,
+        "",
+        &facts::SessionCache::default(),
+    ))
+    .await;
     if let Some(mark) = report.facts.mark.get()?
         && mark.cluster != *cluster
     {

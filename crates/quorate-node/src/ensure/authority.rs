@@ -8,7 +8,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 use quorate_plan::{
     NodeName, Permit,
     kubeadm::{ClusterSettings, Peer},
-    observation::{Cgroup, Founding, MachineKind},
+    observation::{Bootstrap, Cgroup, MachineKind},
     refusal::Refusal,
     state,
 };
@@ -34,12 +34,12 @@ const WHOLE: &str = "whole";
 
 impl Act for state::Authority {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
-        let founding = self.founding.as_ref();
+        let bootstrap = self.bootstrap.as_ref();
         let of = self.of.as_ref();
         let paths = work.paths;
         // This comes first: from now on, every observation of this host shows the bootstrap to which it belongs.
-        if let Some(founding) = founding {
-            note(work, founding)?;
+        if let Some(bootstrap) = bootstrap {
+            note(work, bootstrap)?;
         }
         if !staging(paths).join(WHOLE).exists() {
             match of {
@@ -52,9 +52,9 @@ impl Act for state::Authority {
     }
 }
 
-fn note(work: &Work<'_>, founding: &Founding) -> Result<(), ActionError> {
-    match facts::founding(work.paths)? {
-        Some(there) if there.nodes == founding.nodes => Ok(()),
+fn note(work: &Work<'_>, bootstrap: &Bootstrap) -> Result<(), ActionError> {
+    match facts::bootstrap(work.paths)? {
+        Some(there) if there.nodes == bootstrap.nodes => Ok(()),
         Some(there) => Err(Refusal::HostNotEmpty {
             node: work.node.clone(),
             found: format!("a bootstrap on {:?}", there.nodes),
@@ -62,7 +62,7 @@ fn note(work: &Work<'_>, founding: &Founding) -> Result<(), ActionError> {
         .into()),
         None => Ok(durable::write_json(
             &work.paths.state("founding.json"),
-            founding,
+            bootstrap,
         )?),
     }
 }

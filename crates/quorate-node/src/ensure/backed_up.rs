@@ -12,7 +12,7 @@ use quorate_backup::archive::SNAPSHOT;
 use quorate_kube::Client;
 use quorate_plan::{
     Permit,
-    observation::{Backup, KeptObjects, Snapshot},
+    observation::{Backup, OriginalObjects, Snapshot},
     state,
 };
 
@@ -22,7 +22,7 @@ use crate::{
     clients,
     durable::{self, FileError},
     error::ActionError,
-    facts::{self, KEPT, NOTE, kept},
+    facts::{self, CONVERSION_BACKUP, NOTE, kept},
     paths::Paths,
     removal,
 };
@@ -47,21 +47,25 @@ pub(super) const OBJECTS: [(&str, &str); 4] = [
 
 impl Act for state::BackedUp {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
-        let master = self.master;
+        let control_plane_node = self.control_plane_node;
         let paths = work.paths;
         // An existing backup contains the state before any change. It is never replaced, and never deleted if its record cannot be read.
         if facts::backup(paths)?.is_some() {
             return Ok(());
         }
-        let client = if master { Some(own_api(work)?) } else { None };
+        let client = if control_plane_node {
+            Some(own_api(work)?)
+        } else {
+            None
+        };
         // The remains of an interrupted attempt are worthless: without the record, nothing has been changed yet.
-        removal::remove_folder(&paths.state(KEPT))?;
-        durable::private_folder(&paths.state(KEPT))?;
+        removal::remove_folder(&paths.state(CONVERSION_BACKUP))?;
+        durable::private_folder(&paths.state(CONVERSION_BACKUP))?;
         work.progress.say("backing up original settings");
         for file in FILES {
             copy(&paths.at(file), &file_of(paths, file))?;
         }
-        let snapshot = if master {
+        let snapshot = if control_plane_node {
             work.progress.say("taking an etcd snapshot");
             Some(snapshot(work).await?)
         } else {
@@ -145,7 +149,7 @@ async fn snapshot(work: &Work<'_>) -> Result<Snapshot, ActionError> {
         .status(ANSWER_WITHIN)
         .await
         .map_err(ActionError::etcd("this member's status"))?;
-    has_room_for(&work.paths.state(KEPT), status.db_size)?;
+    has_room_for(&work.paths.state(CONVERSION_BACKUP), status.db_size)?;
     let written = save(&etcd, &path).await;
     if written.is_err() {
         durable::remove(&path)?;
@@ -154,7 +158,7 @@ async fn snapshot(work: &Work<'_>) -> Result<Snapshot, ActionError> {
 }
 
 /// Saves the complete ConfigMaps as JSON.
-async fn objects(paths: &Paths, client: &Client) -> Result<KeptObjects, ActionError> {
+async fn objects(paths: &Paths, client: &Client) -> Result<OriginalObjects, ActionError> {
     let mut names = BTreeSet::new();
     for (namespace, name) in OBJECTS {
         if let Some(map) = config_map::read(client, namespace, name).await? {
@@ -178,7 +182,7 @@ async fn objects(paths: &Paths, client: &Client) -> Result<KeptObjects, ActionEr
         let map: Option<serde_json::Value> = durable::read_json(&object_of(paths, name))?;
         Ok(map.and_then(|map| facts::server_of(map["data"][key].as_str()?)))
     };
-    Ok(KeptObjects {
+    Ok(OriginalObjects {
         endpoint,
         adopted,
         cluster_info: server("cluster-info", "kubeconfig")?,
@@ -208,7 +212,7 @@ mod tests {
                 let node = testing::peer("w-1");
                 let state = state::BackedUp {
                     node,
-                    master: false,
+                    control_plane_node: false,
                 };
                 state.act(work, None).await.unwrap();
             })
@@ -222,7 +226,7 @@ mod tests {
             assert_eq!(fs::read(&copy).unwrap(), fs::read(&conf).unwrap());
             assert!(file_of(&machine.paths, "/etc/kubernetes/link").is_symlink());
         }
-        let folder = machine.paths.state(KEPT);
+        let folder = machine.paths.state(CONVERSION_BACKUP);
         assert_eq!(fs::metadata(folder).unwrap().mode() & 0o777, 0o700);
     }
 

@@ -1,12 +1,12 @@
 //! Ensures that the backup of a conversion is archived. The next conversion starts with a new backup.
 
 use super::{Act, Work};
-use crate::{aside::Aside, error::ActionError, facts::KEPT};
+use crate::{archive_dir::ArchiveDir, error::ActionError, facts::CONVERSION_BACKUP};
 use quorate_plan::{Permit, state};
 
 impl Act for state::BackupArchived {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
-        Aside::new(work.paths).take(&format!("/var/lib/quorate/{KEPT}"))?;
+        ArchiveDir::new(work.paths).take(&format!("/var/lib/quorate/{CONVERSION_BACKUP}"))?;
         Ok(())
     }
 }
@@ -28,7 +28,7 @@ mod tests {
             .await;
             assert_eq!(facts::backup(&machine.paths).unwrap(), None);
         }
-        let aside = std::fs::read_dir(machine.paths.state("aside")).unwrap();
-        assert_eq!(aside.count(), 1);
+        let archive_dir = std::fs::read_dir(machine.paths.state("aside")).unwrap();
+        assert_eq!(archive_dir.count(), 1);
     }
 }

@@ -3,29 +3,29 @@
 
 use std::collections::BTreeSet;
 
-use quorate_plan::{NodeName, Permit, Refusal, observation::Founding, state};
+use quorate_plan::{NodeName, Permit, Refusal, observation::Bootstrap, state};
 
-use super::{Act, Work, required, reset::member_aside};
-use crate::{aside::Aside, durable, error::ActionError, facts, paths::Paths};
+use super::{Act, Work, required, reset::archive_member};
+use crate::{archive_dir::ArchiveDir, durable, error::ActionError, facts, paths::Paths};
 
 impl Act for state::BootstrapArchived {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
         required(self, permit)?;
-        let founding = &self.founding;
-        if !is_own(work.paths, work.node, founding)? {
+        let bootstrap = &self.bootstrap;
+        if !is_own(work.paths, work.node, bootstrap)? {
             return Ok(());
         }
-        member_aside(work, &Aside::new(work.paths), facts::ETCD_DATA).await?;
+        archive_member(work, &ArchiveDir::new(work.paths), facts::ETCD_DATA).await?;
         // This comes last: until then, the host reports the failed bootstrap.
         Ok(durable::write_json(
             &work.paths.state("founding.json"),
-            founding,
+            bootstrap,
         )?)
     }
 }
 
 /// Whether the recorded bootstrap is the failed one, and not already the restarted one.
-fn is_own(paths: &Paths, node: &NodeName, founding: &Founding) -> Result<bool, ActionError> {
+fn is_own(paths: &Paths, node: &NodeName, bootstrap: &Bootstrap) -> Result<bool, ActionError> {
     let refuse = |found: String| {
         Err(Refusal::HostNotEmpty {
             node: node.clone(),
@@ -36,12 +36,12 @@ fn is_own(paths: &Paths, node: &NodeName, founding: &Founding) -> Result<bool, A
     if facts::member_mark(paths)?.is_some() {
         return refuse("the marker of an etcd member".into());
     }
-    match facts::founding(paths)? {
-        Some(noted) if noted.nodes != founding.nodes => {
+    match facts::bootstrap(paths)? {
+        Some(noted) if noted.nodes != bootstrap.nodes => {
             refuse(format!("a bootstrap on {}", list(&noted.nodes)))
         }
         Some(noted) if noted.done => refuse("a finished bootstrap".into()),
-        Some(noted) => Ok(noted.restarts < founding.restarts),
+        Some(noted) => Ok(noted.restarts < bootstrap.restarts),
         None => refuse("no bootstrap in progress".into()),
     }
 }
@@ -57,10 +57,10 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn only_the_founding_that_failed_is_moved_aside() {
+    fn only_the_bootstrap_that_failed_is_archived() {
         let machine = testing::machine();
         let node = "cp-1".parse().unwrap();
-        let again = Founding {
+        let again = Bootstrap {
             nodes: ["cp-1", "cp-2", "cp-3"].map(|n| n.parse().unwrap()).into(),
             done: false,
             restarts: 1,

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use quorate_etcd::Member;
-use quorate_plan::{Permit, observation::Founding, quorum::needed, state};
+use quorate_plan::{Permit, observation::Bootstrap, quorum::needed, state};
 
 use super::{ANSWER_WITHIN, Act, Work};
 use crate::{clients, durable, error::ActionError, facts};
 
 impl Act for state::BootstrapFinished {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
-        let Some(founding) = facts::founding(work.paths)?.filter(|founding| !founding.done) else {
+        let Some(bootstrap) = facts::bootstrap(work.paths)?.filter(|bootstrap| !bootstrap.done)
+        else {
             return Ok(());
         };
         let client = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
@@ -18,10 +19,10 @@ impl Act for state::BootstrapFinished {
             .members(true, ANSWER_WITHIN)
             .await
             .map_err(ActionError::etcd("the member list"))?;
-        enough_vote(&founding, &members)?;
-        let over = Founding {
+        enough_vote(&bootstrap, &members)?;
+        let over = Bootstrap {
             done: true,
-            ..founding
+            ..bootstrap
         };
         Ok(durable::write_json(
             &work.paths.state("founding.json"),
@@ -32,7 +33,7 @@ impl Act for state::BootstrapFinished {
 
 /// A bootstrap is finished only when a majority of its initial members votes. An initial member that does not vote by then was re-created meanwhile,
 /// and joins like any other node.
-fn enough_vote(founding: &Founding, members: &[Member]) -> Result<(), ActionError> {
+fn enough_vote(bootstrap: &Bootstrap, members: &[Member]) -> Result<(), ActionError> {
     // The member list contains the names of static initial members from the start. It contains a member's client URLs only after the member has
     // started.
     let voters: BTreeSet<&str> = members
@@ -40,20 +41,20 @@ fn enough_vote(founding: &Founding, members: &[Member]) -> Result<(), ActionErro
         .filter(|member| !member.is_learner && !member.client_urls.is_empty())
         .map(|member| member.name.as_str())
         .collect();
-    let missing: Vec<&str> = founding
+    let missing: Vec<&str> = bootstrap
         .nodes
         .iter()
         .map(|node| node.as_str())
         .filter(|node| !voters.contains(node))
         .collect();
-    let needed = needed(founding.nodes.len());
-    if founding.nodes.len() - missing.len() >= needed {
+    let needed = needed(bootstrap.nodes.len());
+    if bootstrap.nodes.len() - missing.len() >= needed {
         return Ok(());
     }
     Err(ActionError::unexpected(
         format!(
             "{needed} of {} initial control-plane nodes to vote",
-            founding.nodes.len()
+            bootstrap.nodes.len()
         ),
         format!("not yet: {}", missing.join(", ")),
         "run `quorate status` to check those hosts",
@@ -65,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_founding_ends_when_its_majority_votes() {
-        let founding = Founding {
+    fn a_bootstrap_ends_when_its_majority_votes() {
+        let bootstrap = Bootstrap {
             nodes: ["cp-1", "cp-2", "cp-3"].map(|n| n.parse().unwrap()).into(),
             done: false,
             restarts: 0,
@@ -82,14 +83,14 @@ mod tests {
             is_learner: learner,
         };
         let one = || member("cp-1", false, true);
-        enough_vote(&founding, &[one(), member("cp-2", false, true)]).unwrap();
+        enough_vote(&bootstrap, &[one(), member("cp-2", false, true)]).unwrap();
         for second in [
             member("cp-2", true, true),
             member("cp-2", false, false),
             member("", false, false),
             member("cp-4", false, true),
         ] {
-            let err = enough_vote(&founding, &[one(), second]).unwrap_err();
+            let err = enough_vote(&bootstrap, &[one(), second]).unwrap_err();
             let (expected, seen) = (
                 "2 of 3 initial control-plane nodes to vote",
                 "not yet: cp-2, cp-3",

@@ -162,11 +162,11 @@ async fn kubeconfigs(
 ) -> Result<(), ActionError> {
     let paths = work.paths;
     // kubeadm keeps super-admin.conf on the host on which it has bootstrapped the cluster. Here that applies to every initial control-plane node.
-    let founding = facts::founding(paths)?.is_some_and(|founding| !founding.done);
+    let bootstrap = facts::bootstrap(paths)?.is_some_and(|bootstrap| !bootstrap.done);
     let mut wrong = Vec::new();
     for (phase, name) in KUBECONFIGS
         .into_iter()
-        .chain(founding.then_some(SUPER_ADMIN))
+        .chain(bootstrap.then_some(SUPER_ADMIN))
     {
         if !(points_right(&paths.kubernetes(name), name, settings)? && of_this_ca(paths, name)?) {
             wrong.push((phase, name));

@@ -72,7 +72,7 @@ impl Act for state::ClusterConfig {
             .await
             .map_err(ActionError::kube("deleting the bootstrap token"))?;
         made?;
-        point_joiners(settings, &client, work).await?;
+        point_joining_nodes(settings, &client, work).await?;
         work.progress.say("installing kube-proxy");
         kubeadm.phase_with(&["addon", "kube-proxy"], &flags).await?;
         note(&client, "kubernetes", &settings.kubernetes).await
@@ -198,7 +198,7 @@ fn with_server(kubeconfig: &str, server: &str) -> String {
 
 /// Writes the endpoint into `cluster-info`, from which joining nodes get the server. kubeadm has written this host's address there. The controller
 /// manager signs the new text for every token.
-async fn point_joiners(
+async fn point_joining_nodes(
     settings: &ClusterSettings,
     client: &Client,
     work: &Work<'_>,

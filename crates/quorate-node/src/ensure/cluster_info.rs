@@ -10,7 +10,7 @@ impl Act for state::ClusterInfo {
         let server = &self.server;
         let client = own_api(work)?;
         let place = ("kube-public", "cluster-info", "kubeconfig");
-        edit(work, &client, place, |text| led(text, server)).await?;
+        edit(work, &client, place, |text| with_server(text, server)).await?;
         // The controller manager signs the new text for every token, within half a second.
         work.wait("cluster-info to be signed for every token", || async {
             match facts::unsigned(&client).await {
@@ -32,14 +32,14 @@ impl Act for state::ProxyConfig {
         let server = &self.server;
         let client = own_api(work)?;
         let place = ("kube-system", "kube-proxy", "kubeconfig.conf");
-        edit(work, &client, place, |text| led(text, server)).await
+        edit(work, &client, place, |text| with_server(text, server)).await
     }
 }
 
 /// The same kubeconfig with this server. kubeadm's kubeconfigs contain one cluster.
-fn led(text: &str, server: &str) -> Result<String, ActionError> {
+fn with_server(text: &str, server: &str) -> Result<String, ActionError> {
     // Text that is not a kubeconfig contains no server either.
-    if let Ok(new) = servers::led(text, |_| Some(server.to_owned()))
+    if let Ok(new) = servers::with_server(text, |_| Some(server.to_owned()))
         && facts::server_of(&new).as_deref() == Some(server)
     {
         return Ok(new.to_string());
@@ -58,11 +58,15 @@ mod tests {
     #[test]
     fn a_text_without_a_server_is_not_made_up() {
         let text = "clusters:\n- cluster:\n    server: https://10.0.0.11:6443\n  name: \"\"\nusers: null\n";
-        let new = led(text, "https://api:6443").unwrap();
+        let new = with_server(text, "https://api:6443").unwrap();
         assert_eq!(new, text.replace("10.0.0.11", "api"));
-        assert_eq!(led(&new, "https://api:6443").unwrap(), new, "twice is once");
+        assert_eq!(
+            with_server(&new, "https://api:6443").unwrap(),
+            new,
+            "twice is once"
+        );
         for none in ["", "clusters: []\n", "\u{1b}[2J"] {
-            assert!(led(none, "https://api:6443").is_err());
+            assert!(with_server(none, "https://api:6443").is_err());
         }
     }
 }

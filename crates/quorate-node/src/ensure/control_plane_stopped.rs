@@ -4,7 +4,7 @@
 use quorate_plan::{Permit, state};
 
 use super::{Act, Work, required};
-use crate::{aside::Aside, containers, error::ActionError, facts, shown};
+use crate::{archive_dir::ArchiveDir, containers, error::ActionError, facts, shown};
 
 /// The order in which they stop. The API server is first, so that it accepts no requests while the others give up their leader election leases.
 const COMPONENTS: [(&str, u16); 3] = [
@@ -16,12 +16,14 @@ const COMPONENTS: [(&str, u16); 3] = [
 impl Act for state::ControlPlaneStopped {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
         required(self, permit)?;
-        let aside = Aside::new(work.paths);
+        let archive_dir = ArchiveDir::new(work.paths);
         for (name, _) in COMPONENTS {
             // Archive copies first: the kubelet would otherwise run one of them.
             let copies = facts::copies_of(work.paths, name)?;
             for file in copies.into_iter().chain([format!("{name}.yaml")]) {
-                if let Some(place) = aside.take(&format!("/etc/kubernetes/manifests/{file}"))? {
+                if let Some(place) =
+                    archive_dir.take(&format!("/etc/kubernetes/manifests/{file}"))?
+                {
                     work.progress
                         .say(format!("{file} is archived in {}", place.display()));
                 }

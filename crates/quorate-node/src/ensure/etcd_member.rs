@@ -28,11 +28,11 @@ impl Act for state::EtcdMember {
         required(self, permit)?;
         let settings = &self.settings;
         let node = &self.node;
-        let founders = &self.founders;
-        let start = if founders.is_empty() {
-            joiner(work, node).await?
+        let initial_members = &self.initial_members;
+        let start = if initial_members.is_empty() {
+            joining_node(work, node).await?
         } else {
-            founder(work, founders)?
+            initial_member(work, initial_members)?
         };
         let Some(start) = start else {
             return Ok(());
@@ -42,7 +42,7 @@ impl Act for state::EtcdMember {
         durable::private_folder(&work.paths.at(facts::ETCD_DATA))?;
         let path = work.paths.manifest("etcd");
         durable::write_if_different(&path, text.as_bytes(), 0o600)?;
-        if founders.is_empty() {
+        if initial_members.is_empty() {
             first_start::ensure(work, &facts::parse_manifest(&path, &text)?).await?;
         }
         Ok(())
@@ -75,10 +75,13 @@ struct Start {
 }
 
 /// The start of an initial member. `None`: etcd has a manifest and data, so it no longer reads such flags.
-fn founder(work: &Work<'_>, founders: &BTreeSet<Peer>) -> Result<Option<Start>, ActionError> {
-    let own = facts::founding(work.paths)?.filter(|founding| {
-        let names: BTreeSet<&NodeName> = founders.iter().map(|peer| &peer.name).collect();
-        !founding.done && names.into_iter().eq(&founding.nodes)
+fn initial_member(
+    work: &Work<'_>,
+    initial_members: &BTreeSet<Peer>,
+) -> Result<Option<Start>, ActionError> {
+    let own = facts::bootstrap(work.paths)?.filter(|bootstrap| {
+        let names: BTreeSet<&NodeName> = initial_members.iter().map(|peer| &peer.name).collect();
+        !bootstrap.done && names.into_iter().eq(&bootstrap.nodes)
     });
     let data = facts::has_wal(work.paths, facts::ETCD_DATA);
     let marked = facts::member_mark(work.paths)?.is_some();
@@ -100,12 +103,12 @@ fn founder(work: &Work<'_>, founders: &BTreeSet<Peer>) -> Result<Option<Start>, 
         return Ok(None);
     }
     Ok(Some(Start {
-        cluster: initial_cluster(founders),
+        cluster: initial_cluster(initial_members),
         state: "new",
     }))
 }
 
-async fn joiner(work: &Work<'_>, node: &Peer) -> Result<Option<Start>, ActionError> {
+async fn joining_node(work: &Work<'_>, node: &Peer) -> Result<Option<Start>, ActionError> {
     let path = work.paths.manifest("etcd");
     let running = match durable::read_text(&path)? {
         Some(text) => Some(facts::parse_manifest(&path, &text)?),
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joiner_starts_with_the_members_there_are() {
+    fn a_joining_node_starts_with_the_members_there_are() {
         let members = [member(1, "cp-1", false), member(2, "", true)];
         assert_eq!(
             cluster_of(&members, &peer(2)),
@@ -274,25 +277,27 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_needs_its_founding() {
+    fn an_initial_member_needs_its_bootstrap() {
         let machine = crate::testing::machine();
-        let founders: BTreeSet<Peer> = [peer(1), peer(2), peer(3)].into();
+        let initial_members: BTreeSet<Peer> = [peer(1), peer(2), peer(3)].into();
         let start = |machine: &crate::testing::Machine| {
-            crate::testing::with_work(machine, "cp-1", |work| founder(work, &founders))
+            crate::testing::with_work(machine, "cp-1", |work| {
+                initial_member(work, &initial_members)
+            })
         };
         assert!(matches!(start(&machine), Err(ActionError::Refused(_))));
-        let founding = |names: &str, done: bool| {
+        let bootstrap = |names: &str, done: bool| {
             let names: Vec<String> = names.split(' ').map(|n| format!("\"{n}\"")).collect();
             machine.write(
                 "/var/lib/quorate/founding.json",
                 format!("{{\"nodes\":[{}],\"done\":{done}}}", names.join(",")),
             );
         };
-        founding("cp-1 cp-2", false);
+        bootstrap("cp-1 cp-2", false);
         assert!(matches!(start(&machine), Err(ActionError::Refused(_))));
-        founding("cp-1 cp-2 cp-3", true);
+        bootstrap("cp-1 cp-2 cp-3", true);
         assert!(matches!(start(&machine), Err(ActionError::Refused(_))));
-        founding("cp-1 cp-2 cp-3", false);
+        bootstrap("cp-1 cp-2 cp-3", false);
         let wanted = Start {
             cluster:
                 "cp-1=https://10.0.0.1:2380,cp-2=https://10.0.0.2:2380,cp-3=https://10.0.0.3:2380"

@@ -17,15 +17,13 @@ use quorate_plan::{
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    aside::Aside,
+    archive_dir::ArchiveDir,
     command::Command,
     durable::{self, FileError},
     error::ActionError,
     facts::{
         self,
-        etcd_volume::{
-            DATA, KIND, LABEL, MARK, NOTE, Note, TOP, UNITS, lasting, sight, signatures,
-        },
+        etcd_volume::{DATA, KIND, LABEL, MARK, NOTE, Note, TOP, UNITS, lasting, signatures, view},
     },
     paths::Paths,
 };
@@ -40,7 +38,7 @@ impl Act for state::EtcdVolume {
 }
 
 async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(), ActionError> {
-    let volume = sight(work.paths, work.tools, device, TOOL_WITHIN).await?;
+    let volume = view(work.paths, work.tools, device, TOOL_WITHIN).await?;
     if let Some(seen) = volume.obstacle() {
         return Err(refused(node, &volume, seen));
     }
@@ -85,7 +83,7 @@ async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(),
         return Err(refused(node, &volume, format!("the disk of {there}")));
     }
     if volume.content == VolumeContent::Earlier
-        && let Some(place) = Aside::new(work.paths).take(DATA)?
+        && let Some(place) = ArchiveDir::new(work.paths).take(DATA)?
     {
         work.progress.say(format!(
             "data of an earlier machine on {} is archived in {}",
@@ -106,7 +104,7 @@ async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(),
     if !in_place {
         work.systemctl(&["start", data]).await?;
     }
-    stands(work, device).await
+    check_mounted(work, device).await
 }
 
 /// Removes the marks of this host's member. A reset host has none, and a later member takes over the volume like that of any earlier machine.
@@ -176,8 +174,8 @@ fn write_unit(paths: &Paths, name: &str, text: &str) -> Result<(), FileError> {
 }
 
 /// Checks that the correct volume is mounted. systemd only reports that a mount exists.
-async fn stands(work: &Work<'_>, device: &EtcdDevice) -> Result<(), ActionError> {
-    let volume = sight(work.paths, work.tools, device, TOOL_WITHIN).await?;
+async fn check_mounted(work: &Work<'_>, device: &EtcdDevice) -> Result<(), ActionError> {
+    let volume = view(work.paths, work.tools, device, TOOL_WITHIN).await?;
     if let VolumeContent::InPlace { own: Some(own) } = &volume.content
         && own.lasts
     {

@@ -116,7 +116,7 @@ impl Host {
     }
 
     /// Replaces the machine by another one, which gets its disk.
-    fn made_anew(&mut self) {
+    fn recreate(&mut self) {
         for place in [facts::ETCD_DATA, TOP] {
             self.run("umount", &[self.machine.paths.at(place).to_str().unwrap()]);
         }
@@ -144,7 +144,7 @@ impl Host {
     }
 
     async fn sees(&self) -> EtcdVolume {
-        sight(
+        view(
             &self.machine.paths,
             &self.tools,
             &EtcdDevice::named(DEVICE),
@@ -166,7 +166,7 @@ impl Host {
             etcd_device: Some(device.clone()),
             conversion: None,
         };
-        let mut report = facts::report(paths, &look, "00", &facts::Heard::default()).await;
+        let mut report = facts::report(paths, &look, "00", &facts::SessionCache::default()).await;
         // The observation uses its own tools, which do not include the test's systemctl.
         report.facts.etcd_volume = Seen::now(Some(self.sees().await));
         let mut seen = Observation::default();
@@ -358,15 +358,15 @@ async fn what_anybody_could_want_back_is_refused() {
 }
 
 #[tokio::test]
-async fn the_disk_of_an_earlier_machine_is_taken_over_with_its_data_aside() {
-    if !is_inside("the_disk_of_an_earlier_machine_is_taken_over_with_its_data_aside") {
+async fn the_disk_of_an_earlier_machine_is_taken_over_with_its_data_archived() {
+    if !is_inside("the_disk_of_an_earlier_machine_is_taken_over_with_its_data_archived") {
         return;
     }
     let mut host = Host::new();
     host.ensure().await.unwrap();
     host.machine
         .write("/var/lib/etcd/member/wal/0.wal", "of the old member");
-    host.made_anew();
+    host.recreate();
     assert_eq!(host.sees().await.content, VolumeContent::Earlier);
     for _ in 0..2 {
         host.ensure().await.unwrap();
@@ -377,11 +377,11 @@ async fn the_disk_of_an_earlier_machine_is_taken_over_with_its_data_aside() {
                 .next()
                 .is_none()
         );
-        let aside = host
+        let archive_dir = host
             .machine
             .paths
             .at("/var/lib/quorate/etcd/.quorate-aside");
-        let kept: Vec<PathBuf> = fs::read_dir(aside)
+        let kept: Vec<PathBuf> = fs::read_dir(archive_dir)
             .unwrap()
             .map(|entry| entry.unwrap().path())
             .collect();
@@ -396,7 +396,7 @@ async fn the_disk_of_an_earlier_machine_is_taken_over_with_its_data_aside() {
 
     // The same disk in a machine of another cluster, or with another node name.
     for (cluster, node) in [("prod", "cp-1"), ("demo", "cp-2")] {
-        host.made_anew();
+        host.recreate();
         host.belongs_to(cluster, node);
         for _ in 0..2 {
             let err = host.ensure().await.unwrap_err();

@@ -19,27 +19,27 @@ impl Act for state::Kubeconfigs {
         let node = &self.node;
         let endpoint = &self.endpoint;
         let old = &self.old;
-        let master = self.master;
+        let control_plane_node = self.control_plane_node;
         let server = format!("https://{endpoint}");
-        lead(work.paths, node, &server, old, master)?;
-        if master {
+        switch(work.paths, node, &server, old, control_plane_node)?;
+        if control_plane_node {
             return Ok(());
         }
-        begin_anew(work, &node.name).await
+        restart_kubelet(work, &node.name).await
     }
 }
 
-fn lead(
+fn switch(
     paths: &Paths,
     node: &Peer,
     server: &str,
     old: &BTreeSet<String>,
-    master: bool,
+    control_plane_node: bool,
 ) -> Result<(), ActionError> {
-    let own = master.then_some(node);
+    let own = control_plane_node.then_some(node);
     for (path, there) in facts::kubeconfigs(paths)? {
         let leave = to_leave(&path, &there, old, own);
-        servers::lead(&paths.at(&path), |now| {
+        servers::switch(&paths.at(&path), |now| {
             let leaves = leave.iter().any(|old| *old == now);
             leaves.then(|| server.to_owned())
         })?;
@@ -51,19 +51,22 @@ impl Act for state::KubeconfigsRestored {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         // Restore the original server of every kubeconfig. The rest of the file may have been renewed meanwhile, and stays unchanged.
         let node = &self.node;
-        let master = self.master;
+        let control_plane_node = self.control_plane_node;
         let Some(backup) = facts::backup(work.paths)? else {
             return Ok(());
         };
-        lead_back(work.paths, &backup.kubeconfigs)?;
-        if master {
+        switch_back(work.paths, &backup.kubeconfigs)?;
+        if control_plane_node {
             return Ok(());
         }
-        begin_anew(work, &node.name).await
+        restart_kubelet(work, &node.name).await
     }
 }
 
-fn lead_back(paths: &Paths, kept: &BTreeMap<String, BTreeSet<String>>) -> Result<(), ActionError> {
+fn switch_back(
+    paths: &Paths,
+    kept: &BTreeMap<String, BTreeSet<String>>,
+) -> Result<(), ActionError> {
     let now = facts::kubeconfigs(paths)?;
     for (path, was) in kept {
         let Some(is) = now.get(path).filter(|is| *is != was) else {
@@ -78,7 +81,7 @@ fn lead_back(paths: &Paths, kept: &BTreeMap<String, BTreeSet<String>>) -> Result
                 "restore it manually from the backup in /var/lib/quorate/conversion/files",
             ));
         };
-        servers::lead(&paths.at(path), |server| {
+        servers::switch(&paths.at(path), |server| {
             let is_new = new.iter().any(|new| *new == server);
             is_new.then(|| (*old).clone())
         })?;
@@ -87,7 +90,7 @@ fn lead_back(paths: &Paths, kept: &BTreeMap<String, BTreeSet<String>>) -> Result
 }
 
 /// Restarts the kubelet, which reads its kubeconfig only when it starts. Waits until the kubelet has renewed its node's lease.
-async fn begin_anew(work: &Work<'_>, node: &NodeName) -> Result<(), ActionError> {
+async fn restart_kubelet(work: &Work<'_>, node: &NodeName) -> Result<(), ActionError> {
     work.progress.say("restarting the kubelet");
     let began = utc::now_ms();
     let restart = ["restart", "kubelet.service"];
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_masters_components_stay_with_their_own_apiserver() {
+    fn a_control_plane_nodes_components_stay_with_their_own_apiserver() {
         let machine = testing::machine();
         let files = [
             "admin",
@@ -155,7 +158,7 @@ mod tests {
             new.map(|(path, _)| path).collect::<Vec<_>>()
         };
         for _ in 0..2 {
-            lead(&machine.paths, &node, NEW, &old, true).unwrap();
+            switch(&machine.paths, &node, NEW, &old, true).unwrap();
             assert_eq!(
                 there(),
                 [
@@ -166,7 +169,7 @@ mod tests {
             );
         }
         for _ in 0..2 {
-            lead_back(&machine.paths, &kept).unwrap();
+            switch_back(&machine.paths, &kept).unwrap();
             assert_eq!(facts::kubeconfigs(&machine.paths).unwrap(), kept);
         }
     }
@@ -180,7 +183,7 @@ mod tests {
         };
         machine.write("/etc/kubernetes/kubelet.conf", conf(OLD));
         machine.write("/root/.kube/config", conf("https://other.example:6443"));
-        lead(&machine.paths, &node, NEW, &[OLD.to_owned()].into(), false).unwrap();
+        switch(&machine.paths, &node, NEW, &[OLD.to_owned()].into(), false).unwrap();
         assert_eq!(machine.read("/etc/kubernetes/kubelet.conf"), conf(NEW));
         assert_eq!(
             machine.read("/root/.kube/config"),
@@ -194,7 +197,7 @@ mod tests {
         machine.write("/etc/kubernetes/admin.conf", conf(NEW));
         let two = [OLD, "https://b:6443"].map(str::to_owned).into();
         let kept = [("/etc/kubernetes/admin.conf".to_owned(), two)].into();
-        assert!(lead_back(&machine.paths, &kept).is_err());
+        assert!(switch_back(&machine.paths, &kept).is_err());
         assert_eq!(machine.read("/etc/kubernetes/admin.conf"), conf(NEW));
     }
 }

@@ -13,9 +13,9 @@ use crate::{clients, error::ActionError};
 impl Act for state::Learner {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
         required(self, permit)?;
-        let joiner = &self.joiner;
+        let joining_node = &self.joining_node;
         let client = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
-        let url = joiner.peer_url();
+        let url = joining_node.peer_url();
         work.retry("etcd to accept a learner", || add(&client, &url))
             .await
     }

@@ -1,7 +1,7 @@
 //! Ensures that kubeadm has rendered this host's static pod manifests as for a join, without installing them. The relevant parts are stored in
 //! memory, and compared with the manifests of running control-plane nodes.
 
-use quorate_plan::{Permit, observation::Rehearsal, state};
+use quorate_plan::{Permit, observation::DryRun, state};
 
 use super::{Act, TOOL_WITHIN, Work, control_plane::rendered_nothing};
 use crate::{
@@ -27,7 +27,7 @@ impl Act for state::ManifestsRendered {
         let kubeadm = Kubeadm::new(work.paths, work.tools, settings, node, &extra, TOOL_WITHIN)?;
         let mut rendered = kubeadm.manifests(&["control-plane", "all"]).await?;
         rendered.extend(kubeadm.manifests(&["etcd", "local"]).await?);
-        let mut rehearsal = Rehearsal {
+        let mut dry_run = DryRun {
             settings: settings.digest(),
             manifests: [].into(),
             // In clusters that Quorate created, all kubelets have the same arguments.
@@ -36,11 +36,11 @@ impl Act for state::ManifestsRendered {
         for name in COMPONENTS {
             let text = rendered.get(name).ok_or_else(|| rendered_nothing(name))?;
             let manifest = facts::parse_manifest(&work.paths.manifest(name), text)?;
-            rehearsal.manifests.insert(name.to_owned(), manifest);
+            dry_run.manifests.insert(name.to_owned(), manifest);
         }
         Ok(durable::write_json(
-            &work.paths.run(facts::REHEARSAL),
-            &rehearsal,
+            &work.paths.run(facts::DRY_RUN),
+            &dry_run,
         )?)
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Act, TOOL_WITHIN, Work, backups_scheduled, etcd_volume, guarded, restore};
 use crate::{
-    aside::Aside,
+    archive_dir::ArchiveDir,
     clients::flag_of,
     command,
     command::{Command, Tools},
@@ -42,7 +42,8 @@ struct Note {
     /// The path of etcd's data.
     data: String,
     /// The name of the archive folder.
-    aside: String,
+    #[serde(rename = "aside")]
+    archive_dir: String,
 }
 
 impl Act for state::Reset {
@@ -50,15 +51,15 @@ impl Act for state::Reset {
         let node = &self.node;
         not_a_member(work.seen, work.paths, node)?;
         let note = note(work)?;
-        let aside = Aside::open(work.paths, note.aside);
-        member_aside(work, &aside, &note.data).await?;
+        let archive_dir = ArchiveDir::open(work.paths, note.archive_dir);
+        archive_member(work, &archive_dir, &note.data).await?;
         links_end(work).await?;
         packets::clear(work.paths, work.tools).await?;
         old_address::lift(work.paths, work.tools).await?;
         if shared_address::has_part(work.paths) {
             super::shared_address::leave(work).await?;
         }
-        take(work, &aside, "/etc/cni/net.d")?;
+        take(work, &archive_dir, "/etc/cni/net.d")?;
         for folder in STATE {
             removal::remove_folder(&work.paths.at(folder))?;
         }
@@ -68,10 +69,10 @@ impl Act for state::Reset {
         super::upgrade::forget(work.paths)?;
         durable::remove(&work.paths.state(facts::maintenance::RESTARTING))?;
         backups_scheduled::remove(work).await?;
-        durable::remove(&work.paths.run(facts::REHEARSAL))?;
+        durable::remove(&work.paths.run(facts::DRY_RUN))?;
         // The data is archived, so the kubelet may start without it.
         for state in ["etcd-member.json", "founding.json"] {
-            take(work, &aside, &format!("/var/lib/quorate/{state}"))?;
+            take(work, &archive_dir, &format!("/var/lib/quorate/{state}"))?;
         }
         etcd_volume::forget(work.paths)?;
         durable::remove(&work.paths.state(NOTE))?;
@@ -81,17 +82,17 @@ impl Act for state::Reset {
 }
 
 /// Stops everything that makes the host a member, and archives `/etc/kubernetes` and etcd's data.
-pub(super) async fn member_aside(
+pub(super) async fn archive_member(
     work: &Work<'_>,
-    aside: &Aside<'_>,
+    archive_dir: &ArchiveDir<'_>,
     data: &str,
 ) -> Result<(), ActionError> {
     // From now on, nothing starts again, not even at boot.
     kubelet_ends(work).await?;
     // This comes before kubeadm, which would delete the content.
-    take(work, aside, "/etc/kubernetes")?;
+    take(work, archive_dir, "/etc/kubernetes")?;
     containers_end(work).await?;
-    Ok(take(work, aside, data)?)
+    Ok(take(work, archive_dir, data)?)
 }
 
 /// Checks that the host is no etcd member. A voter that loses its data weakens the cluster, and may return with an empty log.
@@ -126,14 +127,14 @@ fn note(work: &Work<'_>) -> Result<Note, ActionError> {
     let data = flag_of(manifests, "etcd", "data-dir").unwrap_or(facts::ETCD_DATA);
     let note = Note {
         data: data.to_owned(),
-        aside: utc::stamp(utc::now()),
+        archive_dir: utc::stamp(utc::now()),
     };
     durable::write_json(&path, &note)?;
     Ok(note)
 }
 
-fn take(work: &Work<'_>, aside: &Aside<'_>, absolute: &str) -> Result<(), FileError> {
-    if let Some(place) = aside.take(absolute)? {
+fn take(work: &Work<'_>, archive_dir: &ArchiveDir<'_>, absolute: &str) -> Result<(), FileError> {
+    if let Some(place) = archive_dir.take(absolute)? {
         work.progress
             .say(format!("{absolute} is archived in {}", place.display()));
     }
@@ -264,7 +265,7 @@ mod tests {
         machine.write("/var/lib/quorate/reset.json", std::fs::read(begun).unwrap());
         let note = testing::with_work(&machine, "cp-3", |work| note(work).unwrap());
         assert_eq!(note.data, "/var/lib/etcd");
-        assert_eq!(note.aside, "20261127T171803Z");
+        assert_eq!(note.archive_dir, "20261127T171803Z");
     }
 
     /// The observation of a member on another host, with these members by their peer URLs.

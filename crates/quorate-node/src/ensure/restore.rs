@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use quorate_backup::archive;
 use quorate_plan::{
     Goal, Missing, Permit, Refusal,
+    dry_run::FILES,
     observation::Manifest,
-    rehearsal::FILES,
     restore::{Restore, RestorePhase, RestoreRecord},
     state::{self, initial_cluster},
 };
@@ -244,7 +244,7 @@ fn record(
 /// etcd's manifest, or on a new host the one that it will get.
 fn etcd_manifest<'a>(work: &Work<'a>) -> Result<&'a Manifest, Missing> {
     let facts = work.seen.host(work.node)?;
-    let rendered = || facts.rehearsed.get().ok()?.as_ref()?.manifests.get("etcd");
+    let rendered = || facts.rendered.get().ok()?.as_ref()?.manifests.get("etcd");
     let manifest = facts.manifests.get()?.get("etcd").or_else(rendered);
     manifest.ok_or_else(|| Missing::not_looked("etcd's manifest"))
 }

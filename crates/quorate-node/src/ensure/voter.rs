@@ -22,9 +22,9 @@ const NOTHING: &[u8] = b"quorate/nothing";
 impl Act for state::Voter {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
         required(self, permit)?;
-        let joiner = &self.joiner;
+        let joining_node = &self.joining_node;
         let client = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
-        let url = joiner.peer_url();
+        let url = joining_node.peer_url();
         work.retry("the learner to catch up and be promoted", || {
             promote(work.paths, &client, &url)
         })
@@ -181,11 +181,11 @@ mod tests {
         }
         // Another member has its address, or a member with the same ID belongs to another cluster.
         assert!(check(status(3, Some(1), 100)).is_err());
-        let stranger = Status {
+        let outsider = Status {
             cluster_id: ClusterId(8),
             ..status(2, Some(1), 100)
         };
-        assert!(check(stranger).unwrap_err().starts_with("cluster"));
+        assert!(check(outsider).unwrap_err().starts_with("cluster"));
         // This cluster has no leader, so nothing can have been committed.
         let lost = status(1, None, 100);
         assert!(follows(&lost, &status(2, None, 100), MemberId(2)).is_err());

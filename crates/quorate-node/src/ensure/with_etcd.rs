@@ -53,11 +53,11 @@ fn node(n: u8) -> NodeName {
 }
 
 /// Observes these members until the guard permits the removal.
-async fn permitted(lab: &Lab, witnesses: &[u8], id: MemberId) -> Permit {
+async fn permitted(lab: &Lab, observers: &[u8], id: MemberId) -> Permit {
     let change = Change::RemoveMember { id, next: None };
     eventually(Duration::from_secs(20), "it is permitted", async || {
         let mut seen = Observation::default();
-        for n in witnesses {
+        for n in observers {
             let view: EtcdView = facts::etcd_view(&lab.client(*n)).await.ok()?;
             seen.etcd.insert(node(*n), Seen::now(Some(view)));
         }
@@ -75,7 +75,7 @@ async fn on<T>(machine: &Machine, n: u8, act: impl AsyncFnOnce(&Work<'_>) -> T) 
 async fn leadership_goes_to_a_voter_that_was_named() {
     let Some(mut lab) = Lab::new() else { return };
     let all = [1, 2, 3, 4, 5];
-    lab.found(&all, &[]).await;
+    lab.bootstrap(&all, &[]).await;
     lab.lead(1, &all).await;
     let machine = machine(&lab);
     let one = id(&lab, 1).await;
@@ -134,7 +134,7 @@ async fn a_member_is_removed_by_id_and_address_together() {
     let Some(mut lab) = Lab::new() else { return };
     // Four members: with three, the guard would require a node that joins right after the removal, and there is none here.
     let all = [1, 2, 3, 4];
-    lab.found(&all, &[]).await;
+    lab.bootstrap(&all, &[]).await;
     let machine = machine(&lab);
     let (one, three) = (id(&lab, 1).await, id(&lab, 3).await);
     let client = lab.client(1);
@@ -173,7 +173,7 @@ async fn a_member_is_removed_by_id_and_address_together() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_leaves_with_its_alarm() {
     let Some(mut lab) = Lab::new() else { return };
-    let alarm = lab.found_with_a_full_one(&[1, 2, 3], 4).await;
+    let alarm = lab.bootstrap_with_a_full_one(&[1, 2, 3], 4).await;
     let full = MemberId(alarm.member.0);
     let all = [1, 2, 3, 4];
     let seen = async || {
@@ -226,12 +226,12 @@ async fn peers_are_missed_within_seconds() {
     }
     lab.lead(1, &all).await;
     let (two, three) = (id(&lab, 2).await, id(&lab, 3).await);
-    let heard = facts::Heard::default();
+    let session_cache = facts::SessionCache::default();
     let client = lab.client(1);
     let manifests = facts::etcd_with_metrics(&url);
     let peers = async |expected: &[MemberId], within, what: &str| {
         eventually(Duration::from_secs(within), what, async || {
-            let view = facts::etcd_counted(&client, &manifests, &heard)
+            let view = facts::etcd_counted(&client, &manifests, &session_cache)
                 .await
                 .ok()?;
             assert_eq!(view.leader, Some(view.member), "it leads on");
@@ -251,14 +251,14 @@ async fn peers_are_missed_within_seconds() {
     lab.start(3, "new", &all, &[]);
     peers(&[two, three], 20, "it started again").await;
     let follower = lab.client(2);
-    let view = facts::etcd_counted(&follower, &manifests, &heard).await;
+    let view = facts::etcd_counted(&follower, &manifests, &session_cache).await;
     assert!(view.unwrap().active_peers.get().is_err(), "it cannot say");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_joiner_has_the_data_before_the_kubelet_starts_it() {
+async fn a_joining_node_has_the_data_before_the_kubelet_starts_it() {
     let Some(mut lab) = Lab::new() else { return };
-    lab.found(&[1, 2, 3], &[]).await;
+    lab.bootstrap(&[1, 2, 3], &[]).await;
     let client = lab.client(1);
     let added = eventually(
         Duration::from_secs(20),

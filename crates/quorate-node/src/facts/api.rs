@@ -72,10 +72,13 @@ pub(super) async fn look(
 }
 
 /// The objects in the cluster that contain an old address. Unknown if this host's API server is not ready.
-pub(super) async fn census(paths: &Paths, conversion: &ConversionLook) -> Seen<BTreeSet<Stored>> {
+pub(super) async fn address_search(
+    paths: &Paths,
+    conversion: &ConversionLook,
+) -> Seen<BTreeSet<Stored>> {
     const WHAT: &str = "objects that hold an old address";
     match Box::pin(ready(paths)).await {
-        Ok(Some(client)) => conversion_api::census(paths, &client, conversion).await,
+        Ok(Some(client)) => conversion_api::address_search(paths, &client, conversion).await,
         Ok(None) => Seen::Unknown(Missing::not_looked(WHAT)),
         Err(err) => Seen::Unknown(no_answer(WHAT, &err)),
     }

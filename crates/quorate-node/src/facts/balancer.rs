@@ -194,9 +194,9 @@ mod tests {
         let units = Seen::now([("quorate-lb".to_owned(), unit)].into());
         let with = with_unit(seen.clone(), &units);
         assert!(with.get().unwrap().as_ref().unwrap().active);
-        let unseen = Seen::Unknown(quorate_plan::Missing::not_looked("units"));
-        assert!(with_unit(seen, &unseen).get().is_err());
-        assert_eq!(with_unit(Seen::now(None), &unseen).get().unwrap(), &None);
+        let unknown = Seen::Unknown(quorate_plan::Missing::not_looked("units"));
+        assert!(with_unit(seen, &unknown).get().is_err());
+        assert_eq!(with_unit(Seen::now(None), &unknown).get().unwrap(), &None);
         // Quorate could not remove this backend by its name. So it reports the backend instead of ignoring it.
         let others =
             r#"{"listen":"0.0.0.0:6443","backends":[{"name":"CP_1","address":"10.0.0.1:6443"}]}"#;

@@ -10,7 +10,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use quorate_plan::{Missing, Seen, observation::Caller};
+use quorate_plan::{Missing, Seen, observation::ConnectedClient};
 
 use super::{flows, no_answer};
 use crate::{
@@ -32,35 +32,35 @@ type Connections = BTreeMap<String, BTreeSet<SocketAddr>>;
 pub(super) async fn look(
     paths: &Paths,
     watched: &BTreeSet<SocketAddr>,
-) -> (Seen<Connections>, Seen<BTreeSet<Caller>>) {
+) -> (Seen<Connections>, Seen<BTreeSet<ConnectedClient>>) {
     let (paths, watched) = (paths.clone(), watched.clone());
     tokio::task::spawn_blocking(move || {
-        let (connections, mut callers) = match sockets(&paths, &watched) {
+        let (connections, mut connected_clients) = match sockets(&paths, &watched) {
             Ok(found) => found,
             Err(err) => {
                 let missing = no_answer("connections", &err);
                 return (Seen::Unknown(missing.clone()), Seen::Unknown(missing));
             }
         };
-        let callers = match flows::established(&paths) {
+        let connected_clients = match flows::established(&paths) {
             Ok(flows) => {
                 let own = interfaces::addresses();
                 let others = flows
                     .into_iter()
                     .filter(|flow| watched.contains(&flow.to) && !own.contains(&flow.from));
-                callers.extend(others.map(|flow| Caller {
+                connected_clients.extend(others.map(|flow| ConnectedClient {
                     to: flow.to,
                     from: flow.from,
                     process: None,
                 }));
-                Seen::now(callers)
+                Seen::now(connected_clients)
             }
             Err(err) => Seen::Unknown(Missing::no_answer(
                 "connections by original destination",
                 shown::line(&err.to_string()),
             )),
         };
-        (Seen::now(connections), callers)
+        (Seen::now(connections), connected_clients)
     })
     .await
     .expect("reading files does not panic")
@@ -69,12 +69,12 @@ pub(super) async fn look(
 fn sockets(
     paths: &Paths,
     watched: &BTreeSet<SocketAddr>,
-) -> Result<(Connections, BTreeSet<Caller>), FileError> {
+) -> Result<(Connections, BTreeSet<ConnectedClient>), FileError> {
     let established = established(paths)?;
     let is_watched = |socket: &Socket| watched.contains(&socket.remote);
     let any_watched = established.values().any(is_watched);
     let mut connections = Connections::new();
-    let mut callers = BTreeSet::new();
+    let mut connected_clients = BTreeSet::new();
     let mut owned = BTreeSet::new();
     let own = std::process::id().to_string();
     for process in processes(paths)? {
@@ -98,7 +98,7 @@ fn sockets(
             }
             // Ignore this process. It sends requests to the API server itself.
             if is_watched(socket) && owned.insert(inode) && !is_self {
-                callers.insert(Caller {
+                connected_clients.insert(ConnectedClient {
                     to: socket.remote,
                     from: socket.local.ip(),
                     process: Some(shown::line(name)),
@@ -115,14 +115,14 @@ fn sockets(
     for (inode, socket) in &established {
         // The process has ended in the meantime, or is not visible.
         if is_watched(socket) && !owned.contains(inode) && still.contains_key(inode) {
-            callers.insert(Caller {
+            connected_clients.insert(ConnectedClient {
                 to: socket.remote,
                 from: socket.local.ip(),
                 process: Some("unknown process".into()),
             });
         }
     }
-    Ok((connections, callers))
+    Ok((connections, connected_clients))
 }
 
 struct Socket {
@@ -239,11 +239,15 @@ garbage
         machine.write("/proc/net/tcp", TABLE);
         hold(&machine, 17, "kubelet", &[4242, 4245]);
         hold(&machine, 18, "kube-proxy", &[]);
-        let master: SocketAddr = "10.0.0.11:6443".parse().unwrap();
-        let (connections, callers) = sockets(&machine.paths, &[master].into()).unwrap();
-        assert_eq!(connections["kubelet"], [master].into());
+        let control_plane_node: SocketAddr = "10.0.0.11:6443".parse().unwrap();
+        let (connections, connected_clients) =
+            sockets(&machine.paths, &[control_plane_node].into()).unwrap();
+        assert_eq!(connections["kubelet"], [control_plane_node].into());
         assert!(connections["kube-proxy"].is_empty());
-        let named: Vec<String> = callers.iter().map(Caller::to_string).collect();
+        let named: Vec<String> = connected_clients
+            .iter()
+            .map(ConnectedClient::to_string)
+            .collect();
         assert_eq!(
             named,
             [
@@ -254,8 +258,12 @@ garbage
         let (_, nobody) = sockets(&machine.paths, &[].into()).unwrap();
         assert!(nobody.is_empty());
         hold(&machine, std::process::id(), "quorate-11fa09c", &[4244]);
-        let (_, callers) = sockets(&machine.paths, &[master].into()).unwrap();
-        assert_eq!(callers.len(), 1, "whoever looks is nobody's straggler");
+        let (_, connected_clients) = sockets(&machine.paths, &[control_plane_node].into()).unwrap();
+        assert_eq!(
+            connected_clients.len(),
+            1,
+            "whoever looks is nobody's straggler"
+        );
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub(crate) const KUBECONFIGS: [&str; 7] = [
 ];
 
 /// The folder of the backup from before a conversion, below Quorate's state folder.
-pub(crate) const KEPT: &str = "conversion";
+pub(crate) const CONVERSION_BACKUP: &str = "conversion";
 /// The file that shows that this backup is complete.
 pub(crate) const NOTE: &str = "backup.json";
 /// The file that shows that an operator's machine has a copy of the backup.
@@ -81,7 +81,7 @@ pub(super) async fn look(
         connections::look(paths, &conversion.watched),
         blocked::look(paths, &conversion.watched),
     );
-    let (connections, callers) = sockets;
+    let (connections, connected_clients) = sockets;
     let runs = connections
         .get()
         .map(|connections| connections.contains_key("kube-proxy"));
@@ -99,7 +99,7 @@ pub(super) async fn look(
         proxy_healthy,
         connections,
         began_with,
-        callers,
+        connected_clients,
         backup,
         off_host,
         kubeadm,
@@ -131,7 +131,7 @@ pub(crate) fn off_host(paths: &Paths) -> Result<Option<Receipt>, FileError> {
 
 /// The path of a file in the backup.
 pub(crate) fn kept(paths: &Paths, name: impl AsRef<Path>) -> std::path::PathBuf {
-    paths.state(KEPT).join(name)
+    paths.state(CONVERSION_BACKUP).join(name)
 }
 
 /// The mount point of the file system with etcd's data. `None`: it is `/`.

@@ -25,10 +25,10 @@ const TOKENS: &str =
     "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io%2Ftoken";
 /// Control-plane nodes, by the label that every version of kubeadm sets.
 const CONTROL_PLANE: &str = "/api/v1/nodes?labelSelector=node-role.kubernetes.io%2Fcontrol-plane";
-/// The name of the fact that [`census`] collects.
+/// The name of the fact that [`address_search`] collects.
 const STORED: &str = "objects that hold an old address";
 
-/// All these facts except the objects that contain an old address. Those take a search through all objects, see [`census`].
+/// All these facts except the objects that contain an old address. Those take a search through all objects, see [`address_search`].
 pub(super) async fn look(client: &Client) -> ApiConversion {
     let (unsigned, proxy, networks, sockets, marks) = tokio::join!(
         Box::pin(unsigned(client)),
@@ -75,7 +75,7 @@ fn marks_of(node: &Value) -> Option<(String, BTreeSet<String>)> {
 }
 
 /// The objects that contain a watched address, or the cluster's endpoint from before the conversion.
-pub(super) async fn census(
+pub(super) async fn address_search(
     paths: &Paths,
     client: &Client,
     look: &ConversionLook,

@@ -10,7 +10,7 @@ use std::{
 use futures_util::future::{join_all, select_ok};
 use quorate_plan::{
     Missing, Seen,
-    observation::{EndpointAnswer, EndpointName, EndpointSight},
+    observation::{EndpointAnswer, EndpointName, EndpointView},
 };
 use tokio::{
     net::{TcpStream, UdpSocket},
@@ -36,7 +36,7 @@ pub(super) async fn look(
     paths: &Paths,
     tools: &Tools,
     endpoint: Option<&EndpointName>,
-) -> Seen<Option<EndpointSight>> {
+) -> Seen<Option<EndpointView>> {
     let Some(endpoint) = endpoint else {
         return Seen::now(None);
     };
@@ -51,7 +51,7 @@ pub(super) async fn look(
     let answers = join_all(answers).await.into_iter();
     let answer = answers.max_by_key(worth).unwrap_or(EndpointAnswer::Nobody);
     let lines = hosts_file::others(paths, &endpoint.host);
-    Seen::now(Some(EndpointSight {
+    Seen::now(Some(EndpointView {
         resolves,
         answer,
         hosts_lines: super::seen("lines of /etc/hosts", lines),
@@ -61,7 +61,7 @@ pub(super) async fn look(
 fn worth(answer: &EndpointAnswer) -> u8 {
     match answer {
         EndpointAnswer::Nobody => 0,
-        EndpointAnswer::Somebody => 1,
+        EndpointAnswer::Unverified => 1,
         EndpointAnswer::Apiserver(readyz) => 2 + u8::from(readyz.ready),
     }
 }
@@ -80,7 +80,7 @@ async fn answer(paths: &Paths, endpoint: &EndpointName, address: IpAddr) -> Endp
     let address = SocketAddr::new(address, endpoint.port);
     let Some(ca) = authority(paths) else {
         return match timeout(PATIENCE, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => EndpointAnswer::Somebody,
+            Ok(Ok(_)) => EndpointAnswer::Unverified,
             Ok(Err(_)) | Err(_) => EndpointAnswer::Nobody,
         };
     };
@@ -293,10 +293,10 @@ mod tests {
             port: listener.local_addr().unwrap().port(),
         };
         let answers = async || {
-            let sight = look(&machine.paths, &Tools::default(), Some(&endpoint)).await;
-            sight.get().unwrap().clone().unwrap().answer
+            let view = look(&machine.paths, &Tools::default(), Some(&endpoint)).await;
+            view.get().unwrap().clone().unwrap().answer
         };
-        assert_eq!(answers().await, EndpointAnswer::Somebody);
+        assert_eq!(answers().await, EndpointAnswer::Unverified);
         drop(listener);
         assert_eq!(answers().await, EndpointAnswer::Nobody);
     }
@@ -315,18 +315,18 @@ mod tests {
         };
         let mut dials = 0;
         let tools = Tools::default();
-        let sight = look(&machine.paths, &tools, Some(&endpoint));
-        let mut sight = std::pin::pin!(sight);
-        let sight = loop {
+        let view = look(&machine.paths, &tools, Some(&endpoint));
+        let mut view = std::pin::pin!(view);
+        let view = loop {
             tokio::select! {
-                sight = &mut sight => break sight,
+                view = &mut view => break view,
                 accepted = listener.accept() => {
                     drop(accepted.unwrap());
                     dials += 1;
                 }
             }
         };
-        let answer = sight.get().unwrap().clone().unwrap().answer;
+        let answer = view.get().unwrap().clone().unwrap().answer;
         assert_eq!((answer, dials), (EndpointAnswer::Nobody, 2));
     }
 

@@ -8,13 +8,13 @@ use quorate_plan::{
     observation::{EtcdView, Manifest, Member},
 };
 
-use super::{PATIENCE, heard::Heard, metrics, no_answer};
+use super::{PATIENCE, metrics, no_answer, session_cache::SessionCache};
 use crate::{clients, paths::Paths, shown};
 
 pub(super) async fn look(
     paths: &Paths,
     manifests: &Seen<BTreeMap<String, Manifest>>,
-    heard: &Heard,
+    session_cache: &SessionCache,
 ) -> Seen<Option<EtcdView>> {
     let manifests = match manifests.get() {
         Ok(manifests) if manifests.contains_key("etcd") => manifests,
@@ -28,7 +28,7 @@ pub(super) async fn look(
             return Seen::Unknown(Missing::no_answer("etcd", why));
         }
     };
-    match counted(&client, manifests, heard).await {
+    match counted(&client, manifests, session_cache).await {
         Ok(view) => Seen::now(Some(view)),
         Err(err) => Seen::Unknown(no_answer("etcd", &err)),
     }
@@ -38,7 +38,7 @@ pub(super) async fn look(
 pub(crate) async fn counted(
     client: &Client,
     manifests: &BTreeMap<String, Manifest>,
-    heard: &Heard,
+    session_cache: &SessionCache,
 ) -> Result<EtcdView, EtcdError> {
     let (view, metrics) = tokio::join!(view(client), metrics::look(manifests));
     let view = view?;
@@ -47,7 +47,7 @@ pub(crate) async fn counted(
     Ok(EtcdView {
         fsync_p99_ms: metrics.fsync_p99_ms,
         round_trip_ms: metrics.round_trip_ms,
-        active_peers: heard.active(term, &metrics.peers, Instant::now()),
+        active_peers: session_cache.active(term, &metrics.peers, Instant::now()),
         ..view
     })
 }

@@ -121,7 +121,7 @@ pub(super) async fn look(
         return Seen::now(None);
     };
     in_time(WHAT, async {
-        match sight(paths, tools, device, PATIENCE).await {
+        match view(paths, tools, device, PATIENCE).await {
             Ok(volume) => Seen::now(Some(volume)),
             Err(err) => {
                 let why = shown::line(&shown::chain(&err));
@@ -133,7 +133,7 @@ pub(super) async fn look(
 }
 
 /// Like [`look`], but with the time limit `within`.
-pub(crate) async fn sight(
+pub(crate) async fn view(
     paths: &Paths,
     tools: &Tools,
     device: &EtcdDevice,
@@ -222,11 +222,11 @@ async fn content(
             let what = all.join(", ");
             return Ok(VolumeContent::Other { what });
         }
-        let begins_blank = tokio::task::spawn_blocking(move || begins_with_zeros(&device))
+        let begins_empty = tokio::task::spawn_blocking(move || begins_with_zeros(&device))
             .await
             .expect("reading a device does not panic")?;
         let what = "unrecognized data, but no file system".into();
-        return Ok(if begins_blank {
+        return Ok(if begins_empty {
             VolumeContent::Blank
         } else {
             VolumeContent::Other { what }
@@ -330,7 +330,7 @@ mod tests {
         let machine = testing::machine();
         let device = EtcdDevice::of_ebs("vol-0123456789abcdef0");
         let tools = Tools::default();
-        let seen = sight(&machine.paths, &tools, &device, PATIENCE)
+        let seen = view(&machine.paths, &tools, &device, PATIENCE)
             .await
             .unwrap();
         assert_eq!(seen.content, VolumeContent::Absent);
@@ -340,7 +340,7 @@ mod tests {
         );
         machine.write("/dev/xvdf", "a file");
         machine.write("/var/lib/etcd/member/wal/0.wal", "x");
-        let seen = sight(&machine.paths, &tools, &device, PATIENCE)
+        let seen = view(&machine.paths, &tools, &device, PATIENCE)
             .await
             .unwrap();
         assert_eq!(seen.device, "/dev/xvdf");

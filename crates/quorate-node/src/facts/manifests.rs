@@ -9,10 +9,9 @@ use std::{
 
 use quorate_plan::{
     Seen,
+    dry_run::FILES,
     observation::{Manifest, ManifestFault},
-    proxies,
-    rehearsal::FILES,
-    secrets,
+    proxies, secrets,
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};

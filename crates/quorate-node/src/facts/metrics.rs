@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use quorate_plan::{MemberId, Missing, Seen, guard::FSYNCS_MIN, observation::Manifest};
 use tokio::time::timeout;
 
-use super::{PATIENCE, heard::Counted, plain_http};
+use super::{PATIENCE, plain_http, session_cache::Counted};
 use crate::shown;
 
 /// Maximum size of a response that is read, in bytes. etcd's responses have less than 300 KiB.

@@ -16,7 +16,6 @@ mod endpoint;
 mod etcd;
 pub(crate) mod etcd_volume;
 mod flows;
-mod heard;
 mod held;
 mod homes;
 mod kubelet;
@@ -32,6 +31,7 @@ mod plain_http;
 mod ports;
 mod readyz;
 mod runtime;
+mod session_cache;
 mod start_time;
 mod static_pods;
 mod stored;
@@ -40,10 +40,10 @@ use std::{collections::BTreeMap, future::Future, time::Duration};
 
 use quorate_plan::{
     Missing, Seen,
+    dry_run::FILES,
     observation::{
-        EtcdData, Founding, HostFacts, HostMark, HostReport, Look, MemberMark, Rehearsal, StaticPod,
+        Bootstrap, DryRun, EtcdData, HostFacts, HostMark, HostReport, Look, MemberMark, StaticPod,
     },
-    rehearsal::FILES,
 };
 use tokio::time::timeout;
 
@@ -62,12 +62,11 @@ pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, dns_pods};
 pub(crate) use conversion::{
-    KEPT, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
+    CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
 };
 pub(crate) use conversion_api::unsigned;
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
-pub(crate) use heard::Heard;
 pub(crate) use held::KUBELET;
 pub(crate) use machine::{Disk, disk};
 pub(crate) use manifests::{copies_of, manifests, parse as parse_manifest};
@@ -82,6 +81,7 @@ pub(crate) use pki::{
 };
 pub(crate) use ports::look as listening;
 pub(crate) use runtime::{CONTAINERD, Installed, InstalledFile, PINNED, list_images, packages};
+pub(crate) use session_cache::SessionCache;
 
 /// Time limit for a response from another process. Normal responses take milliseconds, and a component that needs longer than this is not reliable.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -91,9 +91,14 @@ const FILES_WITHIN: Duration = Duration::from_secs(5);
 /// Time limit for a list from the API. Lists grow with the cluster.
 pub(crate) const LISTS_WITHIN: Duration = Duration::from_secs(6);
 
-/// Collects everything about this host. `binary` is the hash of the running binary. `heard` has what earlier observations of the same session have
+/// Collects everything about this host. `binary` is the hash of the running binary. `session_cache` has what earlier observations of the same session have
 /// recorded.
-pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Heard) -> HostReport {
+pub(crate) async fn report(
+    paths: &Paths,
+    look: &Look,
+    binary: &str,
+    session_cache: &SessionCache,
+) -> HostReport {
     let tools = Tools::default();
     // The manifests show where etcd and the API server listen. They are the only fact that others depend on.
     let pods = blocking("static pod manifests", paths, manifests::look).await;
@@ -132,7 +137,7 @@ pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Hea
         runtime::booting(&tools),
         Box::pin(endpoint::look(paths, &tools, look.endpoint.as_ref())),
         endpoint::dns(paths, look.dns),
-        Box::pin(etcd::look(paths, &with_etcd, heard)),
+        Box::pin(etcd::look(paths, &with_etcd, session_cache)),
         Box::pin(api::look(paths, &with_api, look.conversion.as_ref())),
         balancer::look(paths),
         Box::pin(conversion::look(paths, &tools, look, &manifests)),
@@ -160,9 +165,9 @@ pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Hea
         components,
         pki,
         kubelet,
-        rehearsed,
+        rendered,
         kubeconfigs,
-        founding,
+        bootstrap,
         listening,
     } = files;
     let mut report = HostReport {
@@ -182,13 +187,13 @@ pub(crate) async fn report(paths: &Paths, look: &Look, binary: &str, heard: &Hea
             manifests,
             static_pods,
             manifest_faults,
-            rehearsed,
+            rendered,
             kubeconfigs,
             etcd_data,
             etcd_free_bytes,
             held_mounts,
             etcd_volume,
-            founding,
+            bootstrap,
             balancer,
             endpoint,
             dns,
@@ -213,14 +218,19 @@ pub(crate) async fn report_for_planning(
     paths: &Paths,
     look: &Look,
     binary: &str,
-    heard: &Heard,
+    session_cache: &SessionCache,
 ) -> HostReport {
     let stored = async {
         let conversion = look.conversion.as_ref()?;
-        let census = Box::pin(api::census(paths, conversion));
-        Some(heard.census.look(&conversion.watched, census).await)
+        let address_search = Box::pin(api::address_search(paths, conversion));
+        Some(
+            session_cache
+                .address_search
+                .look(&conversion.watched, address_search)
+                .await,
+        )
     };
-    let (mut report, stored) = tokio::join!(report(paths, look, binary, heard), stored);
+    let (mut report, stored) = tokio::join!(report(paths, look, binary, session_cache), stored);
     if let (
         Seen::Known {
             value: Some(view), ..
@@ -255,9 +265,9 @@ struct Files {
     components: Seen<Option<quorate_plan::observation::Components>>,
     pki: Seen<quorate_plan::observation::Pki>,
     kubelet: Seen<Option<quorate_plan::observation::Kubelet>>,
-    rehearsed: Seen<Option<Rehearsal>>,
+    rendered: Seen<Option<DryRun>>,
     kubeconfigs: Seen<BTreeMap<String, String>>,
-    founding: Seen<Option<Founding>>,
+    bootstrap: Seen<Option<Bootstrap>>,
     listening: Seen<BTreeMap<u16, String>>,
 }
 
@@ -274,9 +284,9 @@ async fn files(paths: &Paths, binary: &str) -> Files {
         components,
         pki,
         kubelet,
-        rehearsed,
+        rendered,
         kubeconfigs,
-        founding,
+        bootstrap,
         listening,
     ) = tokio::join!(
         blocking("machine", paths, move |paths| machine::look(paths, &binary)),
@@ -288,9 +298,9 @@ async fn files(paths: &Paths, binary: &str) -> Files {
         blocking("components", paths, runtime::components),
         blocking("certificates", paths, pki::look),
         blocking("the kubelet's settings", paths, kubelet::look),
-        blocking("rehearsal", paths, rehearsal),
+        blocking("rehearsal", paths, dry_run),
         blocking("kubeconfigs", paths, pki::kubeconfigs),
-        blocking("founding", paths, founding),
+        blocking("founding", paths, bootstrap),
         blocking("listening ports", paths, ports::look),
     );
     Files {
@@ -303,9 +313,9 @@ async fn files(paths: &Paths, binary: &str) -> Files {
         components,
         pki,
         kubelet,
-        rehearsed,
+        rendered,
         kubeconfigs,
-        founding,
+        bootstrap,
         listening,
     }
 }
@@ -316,28 +326,28 @@ pub(crate) fn mark(paths: &Paths) -> Result<Option<HostMark>, FileError> {
 }
 
 /// The bootstrap that is recorded on this host.
-pub(crate) fn founding(paths: &Paths) -> Result<Option<Founding>, FileError> {
+pub(crate) fn bootstrap(paths: &Paths) -> Result<Option<Bootstrap>, FileError> {
     durable::read_json(&paths.state("founding.json"))
 }
 
 /// The file with the manifests that kubeadm last rendered for comparison. It only exists until the next boot.
-pub(crate) const REHEARSAL: &str = "rehearsal.json";
+pub(crate) const DRY_RUN: &str = "rehearsal.json";
 
 /// The manifests that kubeadm last rendered on this host for comparison.
-fn rehearsal(paths: &Paths) -> Result<Option<Rehearsal>, FileError> {
-    let mut rehearsal: Option<Rehearsal> = durable::read_json(&paths.run(REHEARSAL))?;
+fn dry_run(paths: &Paths) -> Result<Option<DryRun>, FileError> {
+    let mut dry_run: Option<DryRun> = durable::read_json(&paths.run(DRY_RUN))?;
     // Check the referenced files again: an operator may have created missing ones since then.
-    for manifest in rehearsal
+    for manifest in dry_run
         .iter_mut()
         .flat_map(|one| one.manifests.values_mut())
     {
         manifests::look_at_files(paths, manifest);
         *manifest = manifests::observed(manifest);
     }
-    if let Some(kubelet) = rehearsal.as_mut().and_then(|one| one.kubelet.as_mut()) {
+    if let Some(kubelet) = dry_run.as_mut().and_then(|one| one.kubelet.as_mut()) {
         kubelet::look_at_resolver(paths, kubelet);
     }
-    Ok(rehearsal)
+    Ok(dry_run)
 }
 
 /// The marker of the empty-data guard.
@@ -452,12 +462,12 @@ mod tests {
             etcd_device: None,
             conversion: None,
         };
-        let bytes = size_of_val(&report(&machine.paths, &look, "", &Heard::default()));
+        let bytes = size_of_val(&report(&machine.paths, &look, "", &SessionCache::default()));
         assert!(bytes < 64 << 10, "{bytes}");
     }
 
     #[tokio::test]
-    async fn a_blank_machine_is_known_to_carry_nothing() {
+    async fn a_new_machine_is_known_to_be_empty() {
         let machine = testing::machine();
         let look = Look {
             cluster: "demo".parse().unwrap(),
@@ -466,7 +476,7 @@ mod tests {
             etcd_device: None,
             conversion: None,
         };
-        let report = report(&machine.paths, &look, "00", &Heard::default()).await;
+        let report = report(&machine.paths, &look, "00", &SessionCache::default()).await;
         let facts = &report.facts;
         assert_eq!(facts.mark.get().unwrap(), &None);
         assert_eq!(facts.fencing.get().unwrap().highest.0, 0);
@@ -476,8 +486,8 @@ mod tests {
         assert_eq!(facts.pki.get().unwrap(), &Default::default());
         assert!(facts.manifests.get().unwrap().is_empty());
         assert_eq!(facts.etcd_data.get().unwrap(), &EtcdData::default());
-        assert_eq!(facts.founding.get().unwrap(), &None);
-        assert_eq!(facts.rehearsed.get().unwrap(), &None);
+        assert_eq!(facts.bootstrap.get().unwrap(), &None);
+        assert_eq!(facts.rendered.get().unwrap(), &None);
         assert_eq!(facts.balancer.get().unwrap(), &None);
         assert_eq!(facts.endpoint.get().unwrap(), &None);
         assert_eq!(report.etcd.get().unwrap(), &None);

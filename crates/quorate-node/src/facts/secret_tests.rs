@@ -2,7 +2,7 @@
 
 use quorate_plan::observation::{ConversionLook, HostReport, Look};
 
-use super::{Heard, report};
+use super::{SessionCache, report};
 use crate::testing::{self, Machine};
 
 const SECRET: &str = "hunter2-canary";
@@ -16,7 +16,7 @@ async fn reported(machine: &Machine) -> HostReport {
         etcd_device: None,
         conversion: Some(ConversionLook { watched: [].into() }),
     };
-    let report = report(&machine.paths, &look, "00", &Heard::default()).await;
+    let report = report(&machine.paths, &look, "00", &SessionCache::default()).await;
     let text = serde_json::to_string(&report).unwrap();
     if let Some(at) = text.find(SECRET) {
         panic!("{}", &text[at.saturating_sub(200)..at + SECRET.len()]);

@@ -1,4 +1,4 @@
-//! Finds the objects in the cluster that contain the API's old address. Start at [`Census::look`].
+//! Finds the objects in the cluster that contain the API's old address. Start at [`AddressSearch::look`].
 //!
 //! The search reads every ConfigMap, Secret, workload and CustomResourceDefinition of the cluster. With thousands of them this takes seconds. So a
 //! session searches once at its start and rarely after that. It reads one kind after the other, and holds one page in memory at a time.
@@ -26,7 +26,7 @@ use crate::shown;
 
 /// Time limit for all lists together. The operator's machine waits longer than this for an observation. For 150 MB of
 /// CustomResourceDefinitions, the API server has to deliver about 4 MB per second. With a slower one, the result is unknown.
-const CENSUS_MAX: Duration = Duration::from_secs(40);
+const ADDRESS_SEARCH_MAX: Duration = Duration::from_secs(40);
 /// Time limit for one page of a list. A server that takes longer counts as unresponsive.
 const PAGE_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum size of a page in bytes.
@@ -43,7 +43,7 @@ const TOLD_MAX: usize = 200;
 const BYTES_MAX: usize = 2 << 20;
 
 /// Objects that kubeadm maintains. A conversion changes the address in them.
-const LED: [&str; 3] = [
+const SWITCHED: [&str; 3] = [
     "kube-public/cluster-info",
     "kube-system/kube-proxy",
     "kube-system/kubeadm-config",
@@ -98,13 +98,13 @@ pub(super) enum StoredError {
     Kube(#[from] KubeError),
     #[error("more than {TOLD_MAX} of them")]
     Many,
-    #[error("they were not all listed within {} s", CENSUS_MAX.as_secs())]
+    #[error("they were not all listed within {} s", ADDRESS_SEARCH_MAX.as_secs())]
     Late,
 }
 
 /// The last result of a session, with its time.
 #[derive(Debug, Default)]
-pub(crate) struct Census(Mutex<Option<Found>>);
+pub(crate) struct AddressSearch(Mutex<Option<Found>>);
 
 #[derive(Debug)]
 struct Found {
@@ -121,7 +121,7 @@ impl Found {
     }
 }
 
-impl Census {
+impl AddressSearch {
     /// Returns the last result with its age while it can be reused. Otherwise runs `take` for a new one.
     pub(super) async fn look(
         &self,
@@ -160,7 +160,7 @@ pub(super) async fn take(
         needles.extend(text.and_then(endpoint_of).as_deref().and_then(Needle::read));
         stored(client, &needles).await
     };
-    match timeout(CENSUS_MAX, found).await {
+    match timeout(ADDRESS_SEARCH_MAX, found).await {
         Ok(found) => found,
         Err(_) => Err(StoredError::Late),
     }
@@ -186,7 +186,7 @@ async fn stored(
         found: BTreeSet::new(),
     };
     each(client, "/api/v1/configmaps", |map| {
-        let data = map["data"].as_object().filter(|_| !is_led(map));
+        let data = map["data"].as_object().filter(|_| !is_switched(map));
         for (key, value) in data.into_iter().flatten() {
             search.text("ConfigMap", map, &format!("key {key}"), key, value);
         }
@@ -212,14 +212,14 @@ async fn each(client: &Client, path: &str, mut visit: impl FnMut(&Value)) -> Res
         page_bytes_max: PAGE_BYTES_MAX,
         first_page: FIRST_PAGE,
         page_within: PAGE_WITHIN,
-        ..Listing::of(path, CENSUS_MAX)
+        ..Listing::of(path, ADDRESS_SEARCH_MAX)
     };
     client.each(listing, |object| visit(&object)).await?;
     Ok(())
 }
 
-fn is_led(map: &Value) -> bool {
-    LED.contains(&name_of(map).as_str())
+fn is_switched(map: &Value) -> bool {
+    SWITCHED.contains(&name_of(map).as_str())
 }
 
 /// `namespace/name`, or only the name if the object has no namespace.
@@ -540,8 +540,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_session_takes_one_census_and_not_one_for_each_look() {
-        let census = Census::default();
+    async fn a_session_searches_once_and_not_for_each_observation() {
+        let address_search = AddressSearch::default();
         let own: BTreeSet<SocketAddr> = ["10.0.0.11:6443".parse().unwrap()].into();
         let taken = std::cell::Cell::new(0);
         let look = async |watched: &BTreeSet<SocketAddr>| {
@@ -549,7 +549,7 @@ mod tests {
                 taken.set(taken.get() + 1);
                 Seen::now(BTreeSet::new())
             };
-            census.look(watched, take).await
+            address_search.look(watched, take).await
         };
         for _ in 0..3 {
             assert!(look(&own).await.get().unwrap().is_empty());
@@ -560,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn a_census_that_found_something_is_soon_taken_again() {
+    fn a_search_that_found_something_is_soon_repeated() {
         let found = |stored, seconds| Found {
             watched: BTreeSet::new(),
             at: Instant::now()
@@ -577,11 +577,13 @@ mod tests {
     }
 
     #[test]
-    fn what_kubeadm_keeps_is_led() {
-        assert!(is_led(
+    fn what_kubeadm_maintains_is_switched() {
+        assert!(is_switched(
             &json!({ "metadata": named("kube-public", "cluster-info") })
         ));
-        assert!(!is_led(&json!({ "metadata": named("app", "kube-proxy") })));
+        assert!(!is_switched(
+            &json!({ "metadata": named("app", "kube-proxy") })
+        ));
         let node = json!({ "metadata": { "name": "w-1", "annotations": {
             "kubeadm.alpha.kubernetes.io/cri-socket": "/var/run/dockershim.sock",
         } } });

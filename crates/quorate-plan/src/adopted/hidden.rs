@@ -60,7 +60,7 @@ pub(super) fn obstacles(mut cluster: Map<String, Value>) -> Vec<Obstacle> {
                 way: format!(
                     "remove it from the ConfigMap kube-system/kubeadm-config; the existing {pod}.yaml may keep it, and new control-plane nodes need it added to theirs"
                 ),
-                mendable: true,
+                fixable: true,
             }));
         }
     }

@@ -29,7 +29,7 @@ impl Judge<'_> {
     fn components_of(&mut self, node: &NodeName, facts: &HostFacts) {
         let pods = match facts.static_pods.get() {
             Ok(pods) => pods,
-            Err(missing) => return self.unseen.push(missing),
+            Err(missing) => return self.unknown.push(missing),
         };
         let not_started = pods.iter().filter_map(|(name, pod)| match pod {
             StaticPod::NotStarted { error } => Some((name.as_str(), error)),

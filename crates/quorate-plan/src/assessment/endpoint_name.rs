@@ -16,10 +16,10 @@ impl Judge<'_> {
             .chain(self.intent.spec.workers.keys())
         {
             match self.seen.host(node).and_then(|facts| facts.endpoint.get()) {
-                Ok(Some(sight)) if sight.resolves.is_empty() => {
+                Ok(Some(view)) if view.resolves.is_empty() => {
                     self.problem(node, format!("`{name}` does not resolve"))
                 }
-                Ok(Some(sight)) => match &sight.answer {
+                Ok(Some(view)) => match &view.answer {
                     EndpointAnswer::Apiserver(readyz) if readyz.ready => {}
                     EndpointAnswer::Apiserver(readyz) => self.problem(
                         node,
@@ -32,10 +32,10 @@ impl Judge<'_> {
                         self.problem(node, format!("{name} does not respond"));
                     }
                     // The host is not in the cluster yet, which is reported separately.
-                    EndpointAnswer::Somebody => {}
+                    EndpointAnswer::Unverified => {}
                 },
                 Ok(None) => self
-                    .unseen
+                    .unknown
                     .push(Missing::not_looked(format!("the endpoint from {node}"))),
                 Err(_) => {}
             }
@@ -67,18 +67,18 @@ impl Judge<'_> {
         };
         let mut told: BTreeMap<String, BTreeSet<&NodeName>> = BTreeMap::new();
         for from in spec.control_plane.keys().chain(spec.workers.keys()) {
-            let sight = self.seen.host(from).and_then(|facts| facts.endpoint.get());
+            let endpoint_view = self.seen.host(from).and_then(|facts| facts.endpoint.get());
             // A name that was not looked up, or that does not resolve, is reported separately.
-            let Some(sight) = sight.ok().and_then(Option::as_ref) else {
+            let Some(endpoint_view) = endpoint_view.ok().and_then(Option::as_ref) else {
                 continue;
             };
-            if sight.resolves.is_empty() {
+            if endpoint_view.resolves.is_empty() {
                 continue;
             }
-            let mut strangers = sight.resolves.clone();
+            let mut unexpected = endpoint_view.resolves.clone();
             for (node, machine) in &spec.control_plane {
                 let address = machine.address;
-                let what = match (strangers.remove(&address), serves(node)) {
+                let what = match (unexpected.remove(&address), serves(node)) {
                     (true, true) | (false, false) => continue,
                     (false, true) => {
                         format!("`{name}`: expected a record {address} for {node}, seen none")
@@ -89,7 +89,7 @@ impl Judge<'_> {
                 };
                 told.entry(what).or_default().insert(from);
             }
-            for address in strangers {
+            for address in unexpected {
                 let what = format!(
                     "`{name}`: a record points to {address}, which is no control-plane node of the cluster file"
                 );

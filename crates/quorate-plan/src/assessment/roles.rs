@@ -173,9 +173,11 @@ fn api_servers(intent: &Intent, seen: &Observation) -> Holders {
             BalancerSpec::Dns => {
                 let clients = spec.control_plane.keys().chain(spec.workers.keys());
                 clients.into_iter().all(|client| {
-                    let sight = seen.host(client).and_then(|facts| facts.endpoint.get());
-                    let sight = sight.ok().and_then(Option::as_ref);
-                    sight.is_none_or(|sight| sight.resolves.contains(&machine.address))
+                    let endpoint_view = seen.host(client).and_then(|facts| facts.endpoint.get());
+                    let endpoint_view = endpoint_view.ok().and_then(Option::as_ref);
+                    endpoint_view.is_none_or(|endpoint_view| {
+                        endpoint_view.resolves.contains(&machine.address)
+                    })
                 })
             }
             BalancerSpec::External => true,

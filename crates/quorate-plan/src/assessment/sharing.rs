@@ -65,7 +65,7 @@ impl Judge<'_> {
                 Err(missing) => {
                     all_seen = false;
                     if self.seen.host(node).is_ok() {
-                        self.unseen.push(missing);
+                        self.unknown.push(missing);
                     }
                     continue;
                 }
@@ -90,10 +90,10 @@ impl Judge<'_> {
                     ),
                 );
             }
-            let strangers = share.peers.keys();
-            let strangers =
-                strangers.filter(|peer| !self.intent.spec.control_plane.contains_key(*peer));
-            for peer in strangers {
+            let unexpected = share.peers.keys();
+            let unexpected =
+                unexpected.filter(|peer| !self.intent.spec.control_plane.contains_key(*peer));
+            for peer in unexpected {
                 self.problems.push(super::Problem {
                     on: node.to_string(),
                     what: format!(

@@ -197,7 +197,7 @@ Local hosts live in the network that `provider.subnet` names. An address outside
     BadEndpoint = "Q0401", "endpoint that is neither a DNS name nor an address", "\
 `endpoint.host` is the name by which all clients reach the API for the lifetime of the cluster. It is a DNS name (letters, digits and `-`,
 parts separated by dots, no scheme, no port, no path) or an IPv4 address. Set the port in `endpoint.port`.";
-    EndpointIsMaster = "Q0402", "endpoint that is one control-plane node", "\
+    EndpointIsControlPlaneNode = "Q0402", "endpoint that is one control-plane node", "\
 The endpoint is the address of one control-plane node. Every kubelet, every kubeconfig and every certificate would contain it, so the API would fail
 with that one host, however many control-plane nodes there are. kube-apiserver cannot listen on the load balancer's address either: the endpoint is
 the load balancer's, and goes into `controlPlaneEndpoint` and into the certificates.
@@ -213,7 +213,7 @@ between versions, and only these versions are tested.";
     InexactVersion = "Q0405", "version that is not exact", "\
 Write the full version, such as 1.35.4, without `v`: `1.35` would mean another version next month, and two runs of one file would not give
 the same cluster.";
-    BalancerOnMaster = "Q0406", "load balancer on a control-plane node", "\
+    BalancerOnControlPlane = "Q0406", "load balancer on a control-plane node", "\
 A load balancer host is also a control-plane node or worker. kube-apiserver holds port 6443 on every address of its host, so a load balancer
 there cannot use it, and the loss of that host would stop both. Give the load balancer its own host; or run one on every control-plane node, behind
 a shared address, with `balancer: { on: controlPlane }`; or use an existing load balancer with `balancer: { kind: external }`.";
@@ -263,7 +263,7 @@ If the only load balancer fails, the endpoint is unavailable: running pods conti
 shows `survives the loss of the load balancer: no`. On one machine, for tests, that is usually fine.";
     HostsFileUnused = "Q0503", "managed hosts file for an address", "\
 `hostsFile: managed` writes the endpoint's name into /etc/hosts. The endpoint here is an address, which needs no name, so nothing is written.";
-    OneMaster = "Q0504", "a single control-plane node", "\
+    OneControlPlaneNode = "Q0504", "a single control-plane node", "\
 With one control-plane node the cluster has no fault tolerance, and its etcd data is on one disk. More can be added at any time: the endpoint
 is a name from the beginning, so nothing else has to change.";
     OneZone = "Q0505", "all control-plane nodes in one zone", "\

@@ -6,12 +6,12 @@ use super::{EVIDENCE_AGE_MAX, remaining, versions::Doing};
 use crate::{
     MemberId, NodeName, Observation,
     change::Change,
+    dry_run,
     health::{Condition, host_of},
     intent::Acceptance,
     kubeadm::Peer,
     quorum::{Quorum, needed},
     refusal::Refusal,
-    rehearsal,
     seen::Missing,
 };
 
@@ -25,16 +25,16 @@ pub(super) fn judge_add(
 ) -> Result<(), Refusal> {
     let own = joining_member(seen, node, quorum)?;
     judge_adding(seen, node, own, quorum, accepted)?;
-    like_the_masters(seen, node, accepted)
+    like_the_control_plane_nodes(seen, node, accepted)
 }
 
 /// Refuses a joining node that would run with other settings than the control-plane nodes.
-pub(crate) fn like_the_masters(
+pub(crate) fn like_the_control_plane_nodes(
     seen: &Observation,
     node: &NodeName,
     accepted: &BTreeSet<Acceptance>,
 ) -> Result<(), Refusal> {
-    let differences = rehearsal::compare(seen, node)?;
+    let differences = dry_run::compare(seen, node)?;
     if differences.is_empty() {
         return Ok(());
     }
@@ -109,17 +109,17 @@ pub(super) fn passed_over(
 /// the quorum would then be lost. So the learner must respond itself, and follow the same leader as the quorum.
 pub(super) fn judge_promotion(
     seen: &Observation,
-    joiner: &Peer,
+    joining_node: &Peer,
     quorum: &Quorum,
 ) -> Result<(), Refusal> {
     let waits = quorum
-        .by_peer_url(&joiner.peer_url())
+        .by_peer_url(&joining_node.peer_url())
         .is_some_and(|(_, member)| member.learner);
     if !waits {
         return Ok(());
     }
-    let what = || format!("the learner on {}", joiner.name);
-    let view = match seen.etcd.get(&joiner.name) {
+    let what = || format!("the learner on {}", joining_node.name);
+    let view = match seen.etcd.get(&joining_node.name) {
         Some(view) => view.within(EVIDENCE_AGE_MAX)?,
         None => return Err(Missing::not_looked(what()).into()),
     };

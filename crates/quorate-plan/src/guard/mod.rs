@@ -1,7 +1,7 @@
 //! Guards, with one file for each kind of change. A guard calculates the state of the cluster after the change and judges that. It refuses the change
 //! if a fact that it needs was not observed. Start at [`permit`].
 
-mod found;
+mod bootstrap;
 mod member;
 mod remaining;
 pub(crate) mod restore;
@@ -10,14 +10,14 @@ mod successor;
 mod target;
 mod versions;
 
-pub(crate) use found::restartable;
-pub(crate) use member::{can_be_reset, like_the_masters};
+pub(crate) use bootstrap::restartable;
+pub(crate) use member::{can_be_reset, like_the_control_plane_nodes};
 pub(crate) use remaining::near_quota;
 pub use remaining::{
     DISK_FREE_MIN, FSYNC_P99_MS_MAX, FSYNCS_MIN, QUOTA_PERCENT_MAX, RAFT_LAG_MAX,
     needed_for_snapshot, snapshot_reserve,
 };
-pub(crate) use runtime::carries_a_voter;
+pub(crate) use runtime::hosts_a_voter;
 pub use runtime::may_restart_runtime;
 pub use target::permit_infra;
 
@@ -49,7 +49,7 @@ pub fn permit(
     accepted: &BTreeSet<Acceptance>,
 ) -> Result<Permit, Refusal> {
     match change {
-        Change::Found { nodes } => found::judge(seen, nodes)?,
+        Change::Bootstrap { nodes } => bootstrap::judge(seen, nodes)?,
         Change::Restore { restore, phase } => restore::judge(seen, restore, *phase, accepted)?,
         Change::AddVoter { node } => member::judge_add(seen, node, &quorum(seen)?, accepted)?,
         Change::RemoveMember { id, next } => {
@@ -69,7 +69,7 @@ pub fn passed_over(seen: &Observation, change: &Change) -> Vec<Refusal> {
         Change::AddVoter { node } => quorum(seen)
             .map_err(Refusal::from)
             .and_then(|quorum| member::passed_over(seen, node, &quorum)),
-        Change::Found { .. }
+        Change::Bootstrap { .. }
         | Change::RemoveMember { .. }
         | Change::Interrupt { .. }
         | Change::Restore { .. } => {
@@ -90,7 +90,7 @@ pub(crate) fn foresee(
     accepted: &BTreeSet<Acceptance>,
 ) -> Result<(), Refusal> {
     match change {
-        Change::Found { nodes } => found::judge(seen, nodes),
+        Change::Bootstrap { nodes } => bootstrap::judge(seen, nodes),
         Change::Restore { restore, phase } => restore::judge(seen, restore, *phase, accepted),
         Change::AddVoter { node } => member::foresee_add(seen, node, &quorum(seen)?, accepted),
         Change::RemoveMember { id, .. } => {
@@ -100,12 +100,12 @@ pub(crate) fn foresee(
     }
 }
 
-/// Whether the learner of `joiner` may be promoted. Besides the permit for adding it, this requires an observation that the learner is alive.
+/// Whether the learner of `joining_node` may be promoted. Besides the permit for adding it, this requires an observation that the learner is alive.
 ///
 /// # Errors
 /// [`Refusal::Missing`] if it was not observed alive.
-pub(crate) fn promotable(seen: &Observation, joiner: &Peer) -> Result<(), Refusal> {
-    member::judge_promotion(seen, joiner, &quorum(seen)?)
+pub(crate) fn promotable(seen: &Observation, joining_node: &Peer) -> Result<(), Refusal> {
+    member::judge_promotion(seen, joining_node, &quorum(seen)?)
 }
 
 /// Whether the host of `node` may be reset: a quorum must report that it is no member.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{found::fresh, quorum};
+use super::{bootstrap::fresh, quorum};
 use crate::{
     Acceptance, NodeName, Observation, Refusal,
     observation::Power,

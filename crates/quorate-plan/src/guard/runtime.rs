@@ -14,12 +14,12 @@ use crate::{
 ///
 /// # Errors
 /// [`Missing`] if the host was not observed.
-pub(crate) fn carries_a_voter(seen: &Observation, node: &NodeName) -> Result<bool, Missing> {
+pub(crate) fn hosts_a_voter(seen: &Observation, node: &NodeName) -> Result<bool, Missing> {
     let facts = seen.host(node)?;
     let units = facts.units.get()?;
     let runs = units.get("containerd").is_some_and(|unit| unit.active);
-    let founds = matches!(facts.founding.get()?, Some(founding) if !founding.done);
-    if !runs || founds {
+    let bootstraps = matches!(facts.bootstrap.get()?, Some(bootstrap) if !bootstrap.done);
+    if !runs || bootstraps {
         return Ok(false);
     }
     // If etcd does not respond at the moment, the host's member marker decides.
@@ -51,7 +51,7 @@ pub fn may_restart_runtime(
     let permitted =
         matches!(permit.map(Permit::change), Some(Change::Interrupt { node: on }) if on == node);
     let alone = matches!(Quorum::of(seen), Ok(Some(quorum)) if quorum.voter_count() == 1);
-    if permitted || alone || !carries_a_voter(seen, node)? {
+    if permitted || alone || !hosts_a_voter(seen, node)? {
         return Ok(());
     }
     Err(Refusal::Unpermitted {

@@ -2,7 +2,7 @@
 
 use crate::{
     MemberId, NodeName, Observation, change::Change, quorum::Quorum, refusal::Refusal,
-    seen::Missing, step::Departure,
+    seen::Missing, step::PlanChange,
 };
 
 /// The number of voters that a cluster must not stay with.
@@ -39,7 +39,7 @@ pub(super) fn judge(
     // removed.
     if quorum.healthy.contains(&leaving) {
         return Err(Refusal::PlanChanged {
-            departure: Box::new(Departure {
+            plan_change: Box::new(PlanChange {
                 stage: format!("Join {next} before the healthy member {leaving} leaves"),
                 step: None,
             }),
@@ -77,7 +77,7 @@ fn readiness(seen: &Observation, next: &NodeName) -> Result<Option<&'static str>
         Some("has no components")
     } else if facts.images.get()?.is_empty() {
         Some("has no images")
-    } else if facts.rehearsed.get()?.is_none() {
+    } else if facts.rendered.get()?.is_none() {
         Some("was not compared with the control-plane nodes")
     } else if facts.pki.get()?.certificates.is_empty() {
         Some("has no certificates")

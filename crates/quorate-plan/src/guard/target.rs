@@ -26,7 +26,7 @@ pub fn permit_infra(seen: &Observation, ensure: &InfraState) -> Result<(), Refus
 fn another_is_healthy(seen: &Observation, node: &NodeName) -> Result<(), Refusal> {
     let mut healthy: BTreeSet<NodeName> = BTreeSet::new();
     let mut others: BTreeSet<String> = BTreeSet::new();
-    let mut unseen: Option<Missing> = None;
+    let mut unknown: Option<Missing> = None;
     for (other, target) in seen.targets.iter().filter(|(other, _)| *other != node) {
         match target.within(EVIDENCE_AGE_MAX) {
             Ok(Target::Healthy) => {
@@ -36,11 +36,11 @@ fn another_is_healthy(seen: &Observation, node: &NodeName) -> Result<(), Refusal
                 others.insert(format!("{other} {target}"));
             }
             Err(missing) => {
-                unseen.get_or_insert(missing);
+                unknown.get_or_insert(missing);
             }
         }
     }
-    match (healthy.is_empty(), unseen) {
+    match (healthy.is_empty(), unknown) {
         (false, _) => Ok(()),
         (true, Some(missing)) => Err(missing.into()),
         (true, None) => Err(Refusal::LastTarget {

@@ -29,8 +29,8 @@ impl Intent {
     /// What to observe for a conversion, if this is one: clients that are still connected to a control-plane node's own address.
     pub fn conversion_look(&self) -> Option<ConversionLook> {
         let watched = || {
-            let masters = self.spec.control_plane.values();
-            masters.map(Spec::apiserver).collect()
+            let control_plane_nodes = self.spec.control_plane.values();
+            control_plane_nodes.map(Spec::apiserver).collect()
         };
         match self.goal {
             Goal::Convert { .. } | Goal::Unconvert | Goal::RetireOldAddress { .. } => {
@@ -54,15 +54,15 @@ impl Intent {
 }
 
 impl Adopted {
-    /// With what is only known on a master that was made with it.
+    /// With what is only known on a control-plane node that was made with it.
     ///
     /// # Errors
     /// [`Missing`] when it was not seen there.
-    pub fn like(mut self, master: &HostFacts) -> Result<Self, Missing> {
-        if let Some(kubelet) = master.kubelet.get()? {
+    pub fn like(mut self, control_plane_node: &HostFacts) -> Result<Self, Missing> {
+        if let Some(kubelet) = control_plane_node.kubelet.get()? {
             self.arguments = inheritance::inherited(&kubelet.arguments().values);
         }
-        if let Some(server) = master.manifests.get()?.get("kube-apiserver") {
+        if let Some(server) = control_plane_node.manifests.get()?.get("kube-apiserver") {
             self.proxies = server.proxies.clone();
             // One with a password was not read whole.
             self.proxies.retain(|_, value| !secrets::is_hidden(value));
@@ -97,7 +97,8 @@ pub struct HostConversion {
     #[serde(default = "super::nothing_yet")]
     pub began_with: Seen<BTreeMap<String, Option<BTreeSet<String>>>>,
     /// Clients that are connected to a watched address, by original destination.
-    pub callers: Seen<BTreeSet<Caller>>,
+    #[serde(rename = "callers")]
+    pub connected_clients: Seen<BTreeSet<ConnectedClient>>,
     /// The backup from before the conversion. `None`: there is none, or it is incomplete.
     pub backup: Seen<Option<Backup>>,
     /// The encrypted copy of the backup on an operator's machine. `None`: the backup is only on this host.
@@ -120,7 +121,7 @@ pub const LARGE_PACKETS_LOST: &str = "small packets pass, large ones are lost";
 /// A client that is connected to a watched address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Caller {
+pub struct ConnectedClient {
     /// The original destination, before any address translation.
     pub to: SocketAddr,
     /// The source address.
@@ -129,7 +130,7 @@ pub struct Caller {
     pub process: Option<String>,
 }
 
-impl fmt::Display for Caller {
+impl fmt::Display for ConnectedClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.process {
             Some(process) => write!(f, "{process} at {} to {}", self.from, self.to),
@@ -149,7 +150,7 @@ pub struct Backup {
     /// SHA-256 of the serving certificate, hex.
     pub serving: Option<String>,
     /// The cluster's objects, on a control-plane node.
-    pub objects: Option<KeptObjects>,
+    pub objects: Option<OriginalObjects>,
 }
 
 /// An encrypted backup on an operator's machine. That machine and the host have verified that every byte is the same.
@@ -181,7 +182,7 @@ pub struct Snapshot {
 /// The original ConfigMaps that a conversion changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct KeptObjects {
+pub struct OriginalObjects {
     /// `controlPlaneEndpoint` of `kubeadm-config`. Empty if there was none.
     pub endpoint: String,
     /// The complete `kubeadm-config`, and the kubelets' configuration. New control-plane nodes are configured from these.

@@ -10,7 +10,7 @@ use crate::seen::{Missing, Seen};
 /// The endpoint as one host sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct EndpointSight {
+pub struct EndpointView {
     /// The addresses that the name resolves to. Empty: it does not resolve.
     pub resolves: BTreeSet<IpAddr>,
     /// What responds there.
@@ -44,7 +44,8 @@ pub enum EndpointAnswer {
     /// Nothing responds, or something that the cluster's CA does not verify.
     Nobody,
     /// Something accepts connections. The host has no CA yet, so it cannot verify whether this is an API server.
-    Somebody,
+    #[serde(rename = "somebody")]
+    Unverified,
     /// An API server of this cluster responds, with this answer to `/readyz`.
     Apiserver(Readyz),
 }

@@ -31,7 +31,8 @@ pub struct OldAddress {
     /// Whether the kernel has loaded it. `false`: the rule is only stored and has no effect.
     pub loaded: bool,
     /// Clients outside the cluster that connected within the time that the rule records.
-    pub callers: BTreeSet<IpAddr>,
+    #[serde(rename = "callers")]
+    pub connected_clients: BTreeSet<IpAddr>,
     /// How long the rule has been recording without a gap.
     pub over: Duration,
 }

@@ -26,14 +26,14 @@ pub(super) fn wait_for_hosts(intent: &Intent, seen: &Observation, planning: &mut
         .refused
         .iter()
         .any(|refusal| refusal.code() != RefusalCode::Missing)
-        || hosts.iter().any(|(_, host)| *host == Host::Unseen);
+        || hosts.iter().any(|(_, host)| *host == Host::Unknown);
     let waiting: Vec<Waiting> = hosts
         .iter()
         .filter_map(|(node, host)| {
             let what = match host {
                 Host::Boots => "to finish booting; Quorate plans the rest after that".to_owned(),
                 Host::Silent(detail) => format!("to answer: {detail}"),
-                Host::Seen | Host::Unseen => return None,
+                Host::Seen | Host::Unknown => return None,
             };
             Some(Waiting {
                 on: Place::Host((*node).clone()),
@@ -63,7 +63,7 @@ enum Host<'a> {
     /// It does not respond, but may do so later.
     Silent(&'a str),
     /// It could not be observed, for a reason that does not go away by itself.
-    Unseen,
+    Unknown,
 }
 
 impl<'a> Host<'a> {
@@ -79,9 +79,9 @@ impl<'a> Host<'a> {
                 Why::NotLooked
                 | Why::NoAnswer { .. }
                 | Why::Unreadable { .. }
-                | Why::TooOld { .. } => Self::Unseen,
+                | Why::TooOld { .. } => Self::Unknown,
             },
-            None => Self::Unseen,
+            None => Self::Unknown,
         }
     }
 }

@@ -21,8 +21,8 @@ pub(super) fn renew(
         refused: preflight::held(intent, seen),
         ..Draft::default()
     };
-    let masters = intent.spec.control_plane.keys();
-    for node in masters.filter(|node| nodes.is_empty() || nodes.contains(*node)) {
+    let control_plane_nodes = intent.spec.control_plane.keys();
+    for node in control_plane_nodes.filter(|node| nodes.is_empty() || nodes.contains(*node)) {
         // Every host has to respond before the first one is changed.
         if let Err(missing) = seen.host(node) {
             draft.refuse(missing.into());

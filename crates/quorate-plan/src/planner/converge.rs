@@ -1,11 +1,11 @@
 //! Makes the cluster match its file: first the bootstrap, later everything that is missing.
 
 mod alarms;
+mod bootstrap;
 mod cluster_dns;
 mod emptied;
 mod endpoint;
 mod exchange;
-mod founding;
 mod hosts;
 mod images;
 mod leaving;
@@ -20,12 +20,12 @@ use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
     change::Change,
     kubeadm::{ClusterSettings, Peer},
-    observation::Founding,
+    observation::Bootstrap,
     quorum::Quorum,
     seen::Missing,
     spec::Cni,
     state::{self, HostState, InfraState, PodNetwork},
-    step::{Ensure, Handover, Place, Reason, Step},
+    step::{Ensure, Place, Reason, SecretTransfer, Step},
 };
 
 pub(super) fn plan(intent: &Intent, seen: &Observation) -> Planning {
@@ -63,7 +63,7 @@ pub(super) struct Convergence<'a> {
     pub(super) seen: &'a Observation,
     pub(super) settings: ClusterSettings,
     /// The bootstrap of a new cluster, or one that is not finished. `None`: the cluster exists.
-    pub(super) founding: Option<Founding>,
+    pub(super) bootstrap: Option<Bootstrap>,
     /// Initial members that were reinstalled before the bootstrap was finished. They are removed and join like any other node.
     late: BTreeSet<NodeName>,
     /// Initial members whose data is archived, so that the bootstrap can be restarted.
@@ -81,11 +81,11 @@ impl<'a> Convergence<'a> {
         let spec = &intent.spec;
         let kind = situation::machine_kind(spec, seen)?;
         let settings = situation::settings(intent, seen, kind, situation::adopted(spec, seen)?);
-        let founding = situation::founding(intent, seen)?;
-        let mut voters = situation::voters(spec, seen, founding.as_ref())?;
+        let bootstrap = situation::bootstrap(intent, seen)?;
+        let mut voters = situation::voters(spec, seen, bootstrap.as_ref())?;
         situation::unchanged(spec, seen)?;
-        let begun = founding::Begun::of(seen, founding)?;
-        voters.retain(|node| !begun.blank.contains(node));
+        let begun = bootstrap::Begun::of(seen, bootstrap)?;
+        voters.retain(|node| !begun.empty.contains(node));
         if settings.adopted.is_some() && voters.len() == 1 && spec.control_plane.len() > 1 {
             // If other nodes joined now, clients that still use the address of the single control-plane node would never be switched to the endpoint.
             return Err(Refusal::Unchangeable {
@@ -102,7 +102,7 @@ impl<'a> Convergence<'a> {
             spec,
             seen,
             settings,
-            founding: begun.founding,
+            bootstrap: begun.bootstrap,
             late: begun.late,
             again: begun.again,
             voters,
@@ -133,7 +133,7 @@ impl<'a> Convergence<'a> {
                 situation::machine_kind(spec, seen)?,
                 situation::adopted(spec, seen)?,
             ),
-            founding: None,
+            bootstrap: None,
             late: BTreeSet::new(),
             again: BTreeSet::new(),
             voters: situation::voters(spec, seen, None)?,
@@ -154,7 +154,7 @@ impl<'a> Convergence<'a> {
             spec: &intent.spec,
             seen,
             settings,
-            founding: None,
+            bootstrap: None,
             late: BTreeSet::new(),
             again: BTreeSet::new(),
             voters,
@@ -171,12 +171,12 @@ impl<'a> Convergence<'a> {
     fn draft(&self, draft: &mut Draft) -> Result<(), Refusal> {
         self.machines(draft);
         self.hosts(draft);
-        let established = match &self.founding {
-            Some(founding) => {
+        let established = match &self.bootstrap {
+            Some(bootstrap) => {
                 self.targets_told(draft);
-                let founders = founding.nodes.difference(&self.late).cloned().collect();
-                self.found(draft, founding, &founders)?;
-                founders
+                let initial_members = bootstrap.nodes.difference(&self.late).cloned().collect();
+                self.plan_bootstrap(draft, bootstrap, &initial_members)?;
+                initial_members
             }
             None => {
                 self.none_emptied(&self.voters)?;
@@ -193,7 +193,7 @@ impl<'a> Convergence<'a> {
             self.spec.control_plane.keys(),
             self.spec.workers.keys(),
         )?;
-        if self.founding.is_none() {
+        if self.bootstrap.is_none() {
             self.disarm(draft, &first)?;
             self.serving(draft, &established);
         }
@@ -202,26 +202,26 @@ impl<'a> Convergence<'a> {
         self.backends(draft, &first, &established);
         self.share(draft, &established);
         self.cluster(draft, &first, &established);
-        let joiners: Vec<NodeName> = self
+        let joining_nodes: Vec<NodeName> = self
             .spec
             .control_plane
             .keys()
             .filter(|node| !established.contains(*node) && !self.late.contains(*node))
             .cloned()
             .collect();
-        let leavers = match &self.founding {
+        let leaving_nodes = match &self.bootstrap {
             Some(_) => Vec::new(),
-            None => self.strangers(draft)?,
+            None => self.members_to_remove(draft)?,
         };
         if draft.unsettled {
             return Ok(());
         }
-        self.exchange(draft, &first, joiners, leavers)?;
+        self.exchange(draft, &first, joining_nodes, leaving_nodes)?;
         for node in &self.late {
             self.join_late(draft, &first, node)?;
         }
         if !self.late.is_empty() {
-            let steps = self.founding_over(&established);
+            let steps = self.bootstrap_finished(&established);
             draft.stage(self.seen, "Finish the bootstrap", None, steps);
         }
         self.inherit_backups(draft, self.spec.control_plane.keys());
@@ -263,7 +263,7 @@ impl<'a> Convergence<'a> {
                 node: node.clone(),
                 address: machine.address,
             }),
-            handover: None,
+            secret_transfer: None,
             because: Reason::Wanted,
         });
         draft.stage(self.seen, "Create the machines", None, steps.collect());
@@ -318,11 +318,11 @@ impl<'a> Convergence<'a> {
         let backend = self.peer(node);
         let address = Spec::apiserver(&self.spec.control_plane[node]);
         // If the load balancer runs on `first`, it has the cluster's CA already.
-        let handover = (balancer != first).then(|| Handover::ClusterCa {
+        let secret_transfer = (balancer != first).then(|| SecretTransfer::ClusterCa {
             from: first.clone(),
         });
         Step {
-            handover,
+            secret_transfer,
             ..self.host(
                 balancer,
                 HostState::Backend(state::Backend { backend, address }),
@@ -410,20 +410,20 @@ impl<'a> Convergence<'a> {
             .chain([dns])
             .map(|ensure| self.host(first, ensure, Reason::ClusterLacks))
             .collect::<Vec<_>>();
-        self.endpoint_leads(draft, &steps);
+        self.endpoint_responds(draft, &steps);
         draft.stage(self.seen, title, None, steps);
     }
 
-    /// Joins one more control-plane node. Its stages follow each other without another membership change in between. `leavers` share the endpoint's
+    /// Joins one more control-plane node. Its stages follow each other without another membership change in between. `leaving_nodes` share the endpoint's
     /// address, and are removed after this node has joined.
     pub(super) fn join(
         &self,
         draft: &mut Draft,
         first: &NodeName,
         node: &NodeName,
-        leavers: &BTreeSet<Peer>,
+        leaving_nodes: &BTreeSet<Peer>,
     ) -> Result<(), Refusal> {
-        let joiner = self.peer(node);
+        let joining_node = self.peer(node);
         let mut steps = Vec::new();
         // If it votes already, everything before that is done, and it only has to serve.
         if self.voters.contains(node) {
@@ -435,7 +435,7 @@ impl<'a> Convergence<'a> {
             self.host(
                 node,
                 HostState::Serving(state::Serving {
-                    node: joiner.clone(),
+                    node: joining_node.clone(),
                 }),
                 Reason::Joins,
             ),
@@ -443,7 +443,7 @@ impl<'a> Convergence<'a> {
                 node,
                 HostState::Registered(state::Registered {
                     settings: self.settings.clone(),
-                    node: joiner,
+                    node: joining_node,
                 }),
                 Reason::Joins,
             ),
@@ -457,7 +457,7 @@ impl<'a> Convergence<'a> {
         draft.stage(self.seen, &title, None, steps);
         self.backends(draft, first, &[node.clone()].into());
         self.own_backends(draft, first, node);
-        self.share_as_well(draft, node, leavers);
+        self.share_as_well(draft, node, leaving_nodes);
         Ok(())
     }
 
@@ -476,13 +476,15 @@ impl<'a> Convergence<'a> {
         first: &NodeName,
         node: &NodeName,
     ) -> Result<(), Refusal> {
-        let joiner = self.peer(node);
+        let joining_node = self.peer(node);
         let member = Quorum::of(self.seen).ok().flatten();
         let is_member = member
             .as_ref()
-            .is_some_and(|quorum| quorum.by_peer_url(&joiner.peer_url()).is_some());
+            .is_some_and(|quorum| quorum.by_peer_url(&joining_node.peer_url()).is_some());
         // Data that an earlier stage archives is no obstacle.
-        if !draft.unmade.contains(node) && !is_member && self.seen.host(node)?.etcd_data.get()?.wal
+        if !draft.to_be_removed.contains(node)
+            && !is_member
+            && self.seen.host(node)?.etcd_data.get()?.wal
         {
             return Err(Refusal::HostNotEmpty {
                 node: node.clone(),
@@ -496,7 +498,7 @@ impl<'a> Convergence<'a> {
         let learner = self.host(
             first,
             HostState::Learner(state::Learner {
-                joiner: joiner.clone(),
+                joining_node: joining_node.clone(),
             }),
             Reason::Joins,
         );
@@ -509,12 +511,12 @@ impl<'a> Convergence<'a> {
 
         let etcd = HostState::EtcdMember(state::EtcdMember {
             settings: settings(),
-            node: joiner.clone(),
-            founders: BTreeSet::new(),
+            node: joining_node.clone(),
+            initial_members: BTreeSet::new(),
         });
         let kubelet = HostState::Kubelet(state::Kubelet {
             settings: settings(),
-            node: joiner.clone(),
+            node: joining_node.clone(),
         });
         // As with kubeadm, the API server starts together with the learner and becomes ready when the learner votes, because a learner does not
         // respond to API servers.
@@ -528,7 +530,7 @@ impl<'a> Convergence<'a> {
         let voter = self.host(
             first,
             HostState::Voter(state::Voter {
-                joiner: joiner.clone(),
+                joining_node: joining_node.clone(),
             }),
             Reason::Joins,
         );
@@ -547,14 +549,14 @@ impl<'a> Convergence<'a> {
                     node: self.peer(node),
                 });
                 Step {
-                    handover: Some(Handover::JoinToken {
+                    secret_transfer: Some(SecretTransfer::JoinToken {
                         from: first.clone(),
                     }),
                     ..self.host(node, worker, Reason::WorkerWanted)
                 }
             })
             .collect();
-        self.endpoint_leads(draft, &steps);
+        self.endpoint_responds(draft, &steps);
         draft.stage(self.seen, "Join the workers", None, steps);
         let gone = self.host(
             first,

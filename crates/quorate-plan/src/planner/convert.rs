@@ -1,11 +1,11 @@
 //! Converts a cluster that another tool created with one control-plane node: it gets the endpoint and the control-plane nodes of its file. Start at
-//! [`plan`]. [`obstacles`] has everything that prevents a conversion, and [`census`] finds clients that still use the old address.
+//! [`plan`]. [`obstacles`] has everything that prevents a conversion, and [`client_check`] finds clients that still use the old address.
 //! `docs/design/0005-conversion.md` explains the order.
 //!
 //! The original control-plane node keeps serving its old address, so every stage before the first join can be rolled back: see [`super::unconvert`].
 
 pub mod adoption;
-pub(super) mod census;
+pub(super) mod client_check;
 pub(super) mod endpoint;
 mod foreseen;
 mod inherited;
@@ -18,16 +18,20 @@ use super::{converge::Convergence, draft::Draft, preflight, records, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     adopted::Adopted,
-    intent::Landmark,
+    intent::Checkpoint,
     kubeadm::{ClusterSettings, Peer},
-    observation::{ApiView, HostFacts, KeptObjects},
+    observation::{ApiView, HostFacts, OriginalObjects},
     quorum::Quorum,
     seen::Missing,
     state::{self, HostState},
     step::{Reason, Step},
 };
 
-pub(super) fn plan(intent: &Intent, seen: &Observation, pause_after: Option<Landmark>) -> Planning {
+pub(super) fn plan(
+    intent: &Intent,
+    seen: &Observation,
+    pause_after: Option<Checkpoint>,
+) -> Planning {
     let mut draft = Draft {
         refused: preflight::held(intent, seen),
         ..Draft::default()
@@ -65,8 +69,8 @@ pub(super) fn plan(intent: &Intent, seen: &Observation, pause_after: Option<Land
 
 /// Workers that do not respond. They cannot be switched to the endpoint now. The operator decides whether to skip them.
 fn workers_away(intent: &Intent, seen: &Observation) -> BTreeMap<NodeName, Missing> {
-    let unseen = |node: &NodeName| Some((node.clone(), seen.host(node).err()?));
-    intent.spec.workers.keys().filter_map(unseen).collect()
+    let unknown = |node: &NodeName| Some((node.clone(), seen.host(node).err()?));
+    intent.spec.workers.keys().filter_map(unknown).collect()
 }
 
 /// A cluster that another tool created: its state now, and its original settings.
@@ -130,7 +134,7 @@ impl<'a> Foreign<'a> {
     }
 
     /// The cluster's objects in the backup. `None`: the conversion has not started.
-    pub(super) fn kept(&self) -> Result<Option<&'a KeptObjects>, Missing> {
+    pub(super) fn kept(&self) -> Result<Option<&'a OriginalObjects>, Missing> {
         let backup = self.facts.conversion()?.backup.get()?.as_ref();
         Ok(backup.and_then(|backup| backup.objects.as_ref()))
     }
@@ -147,7 +151,7 @@ impl<'a> Foreign<'a> {
             what: "ConfigMap kube-system/kubeadm-config".into(),
             seen: "no ConfigMap written by kubeadm".into(),
             way: "Quorate only converts clusters that kubeadm created".into(),
-            mendable: false,
+            fixable: false,
         })
     }
 
@@ -240,7 +244,8 @@ impl<'a> Conversion<'a> {
         let Foreign { intent, seen, .. } = foreign;
         if Quorum::of(seen)?.is_some_and(|quorum| quorum.members.len() == 1) {
             convergence.targets_told(draft);
-            let leads = records::one_master(intent, seen, &foreign.original, &foreign.away);
+            let leads =
+                records::one_control_plane_node(intent, seen, &foreign.original, &foreign.away);
             if let Err(refusal) = leads {
                 draft.refuse(refusal);
             }
@@ -258,7 +263,7 @@ impl<'a> Conversion<'a> {
         })
     }
 
-    fn draft(&self, draft: &mut Draft, pause_after: Option<Landmark>) -> Result<(), Refusal> {
+    fn draft(&self, draft: &mut Draft, pause_after: Option<Checkpoint>) -> Result<(), Refusal> {
         let Foreign {
             intent,
             seen,
@@ -267,7 +272,7 @@ impl<'a> Conversion<'a> {
         } = self.foreign;
         let first = &original.name;
         let spec = &intent.spec;
-        let masters: BTreeSet<NodeName> = [first.clone()].into();
+        let control_plane_nodes: BTreeSet<NodeName> = [first.clone()].into();
         let workers = spec.workers.keys();
         let workers = workers.filter(|node| !self.foreign.away.contains(*node));
         situation::one_authority(seen, first, spec.control_plane.keys(), workers)?;
@@ -277,17 +282,19 @@ impl<'a> Conversion<'a> {
         // The comparison comes before the backup and before any change. If it makes the owner fix something in the cluster, the backup contains the
         // fix.
         let joins = |node: &&NodeName| *node != first && !self.foreign.voters.contains(*node);
-        let joiners: Vec<NodeName> = spec.control_plane.keys().filter(joins).cloned().collect();
-        self.convergence.rehearse(draft, &joiners)?;
+        let joining_nodes: Vec<NodeName> =
+            spec.control_plane.keys().filter(joins).cloned().collect();
+        self.convergence.render_manifests(draft, &joining_nodes)?;
         self.back_up(draft)?;
-        let paused = |landmark| pause_after == Some(landmark);
-        if paused(Landmark::Backup) {
+        let paused = |checkpoint| pause_after == Some(checkpoint);
+        if paused(Checkpoint::Backup) {
             return Ok(());
         }
         self.convergence.disarm(draft, first)?;
-        self.convergence.serving(draft, &masters);
-        self.convergence.backends(draft, first, &masters);
-        self.convergence.share(draft, &masters);
+        self.convergence.serving(draft, &control_plane_nodes);
+        self.convergence
+            .backends(draft, first, &control_plane_nodes);
+        self.convergence.share(draft, &control_plane_nodes);
         if draft.planning_stages.is_empty() {
             endpoint::leads(self.foreign, draft)?;
         }
@@ -299,7 +306,7 @@ impl<'a> Conversion<'a> {
         }));
         let title = "Serve a certificate with the new names";
         draft.stage(seen, title, None, certificate);
-        if paused(Landmark::Certificate) {
+        if paused(Checkpoint::Certificate) {
             return Ok(());
         }
         let configuration = on_first(HostState::Configuration(state::Configuration {
@@ -312,7 +319,7 @@ impl<'a> Conversion<'a> {
             None,
             configuration,
         );
-        if paused(Landmark::Configuration) {
+        if paused(Checkpoint::Configuration) {
             return Ok(());
         }
         let server = format!("https://{}", spec.endpoint);
@@ -323,20 +330,20 @@ impl<'a> Conversion<'a> {
             }));
             draft.stage(seen, "Point joining nodes to the endpoint", None, info);
         }
-        if paused(Landmark::ClusterInfo) {
+        if paused(Checkpoint::ClusterInfo) {
             return Ok(());
         }
-        lead_proxies(self.foreign, draft, &server, Some(&spec.endpoint))?;
-        if paused(Landmark::KubeProxy) {
+        switch_proxies(self.foreign, draft, &server, Some(&spec.endpoint))?;
+        if paused(Checkpoint::KubeProxy) {
             return Ok(());
         }
-        self.lead_kubeconfigs(draft)?;
-        if paused(Landmark::Kubeconfigs) {
+        self.switch_kubeconfigs(draft)?;
+        if paused(Checkpoint::Kubeconfigs) {
             return Ok(());
         }
         // Only checked when joins are next. Until then it is normal that clients use the old address.
         if draft.planning_stages.is_empty() && self.foreign.voters.len() == 1 {
-            for refusal in census::refusals(self.foreign)? {
+            for refusal in client_check::refusals(self.foreign)? {
                 draft.refuse(refusal);
             }
         }
@@ -345,9 +352,12 @@ impl<'a> Conversion<'a> {
 
     fn back_up(&self, draft: &mut Draft) -> Result<(), Refusal> {
         let original = &self.foreign.original;
-        let backed_up = |node: Peer, master| {
+        let backed_up = |node: Peer, control_plane_node| {
             let on = node.name.clone();
-            let ensure = HostState::BackedUp(state::BackedUp { node, master });
+            let ensure = HostState::BackedUp(state::BackedUp {
+                node,
+                control_plane_node,
+            });
             self.foreign.step(&on, ensure, Reason::Keeps)
         };
         let mut steps = vec![backed_up(original.clone(), true)];
@@ -368,17 +378,17 @@ impl<'a> Conversion<'a> {
     }
 
     /// Switches the kubeconfigs to the endpoint: first those of administrators on the control-plane node, then one worker after the other.
-    fn lead_kubeconfigs(&self, draft: &mut Draft) -> Result<(), Refusal> {
+    fn switch_kubeconfigs(&self, draft: &mut Draft) -> Result<(), Refusal> {
         let mut nodes = vec![(self.foreign.original.clone(), true)];
         let workers = self.foreign.workers()?;
         nodes.extend(workers.into_iter().map(|worker| (worker, false)));
-        for (node, master) in nodes {
+        for (node, control_plane_node) in nodes {
             let on = node.name.clone();
             let ensure = HostState::Kubeconfigs(state::Kubeconfigs {
                 node,
                 endpoint: self.foreign.intent.spec.endpoint.clone(),
                 old: self.old.clone(),
-                master,
+                control_plane_node,
             });
             let title = format!("Switch {on} to the endpoint");
             let step = self.foreign.step(&on, ensure, Reason::Converts);
@@ -395,10 +405,13 @@ impl<'a> Conversion<'a> {
             Reason::Protects,
         );
         draft.stage(seen, "Install the empty-data guard", None, vec![guarded]);
-        let masters = self.foreign.intent.spec.control_plane.keys();
-        let joiners = masters.filter(|node| *node != first).cloned().collect();
+        let control_plane_nodes = self.foreign.intent.spec.control_plane.keys();
+        let joining_nodes = control_plane_nodes
+            .filter(|node| *node != first)
+            .cloned()
+            .collect();
         self.convergence
-            .exchange(draft, first, joiners, Vec::new())?;
+            .exchange(draft, first, joining_nodes, Vec::new())?;
         let spread = HostState::DnsSpread(state::DnsSpread {});
         let step = self.foreign.step(first, spread, Reason::Converts);
         draft.stage(seen, "Spread cluster DNS", None, vec![step]);
@@ -407,7 +420,7 @@ impl<'a> Conversion<'a> {
 }
 
 /// Changes kube-proxy's configuration, then restarts kube-proxy on one node, then on the others.
-pub(super) fn lead_proxies(
+pub(super) fn switch_proxies(
     foreign: &Foreign<'_>,
     draft: &mut Draft,
     server: &str,

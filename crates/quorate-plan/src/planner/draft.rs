@@ -8,7 +8,7 @@ use crate::{
     plan::{Plan, Planning, Stage, Waiting},
     refusal::Refusal,
     state::{self, HostState, InfraState, Status},
-    step::{Ensure, Handover, Place, Step},
+    step::{Ensure, Place, SecretTransfer, Step},
 };
 
 /// Collects the stages of a plan, without steps that are already reached.
@@ -18,11 +18,11 @@ pub(super) struct Draft {
     pub(super) waiting: Vec<Waiting>,
     pub(super) refused: Vec<Refusal>,
     /// Hosts that a stage of this draft removes from the cluster. Steps that are reached on them now will not be reached when their turn comes.
-    pub(super) unmade: BTreeSet<NodeName>,
+    pub(super) to_be_removed: BTreeSet<NodeName>,
     /// It is not clear yet how a member leaves, so nothing may start.
     pub(super) unsettled: bool,
     /// An earlier stage replaces the cluster's data, so no step counts as reached.
-    pub(super) all_may_fall: bool,
+    pub(super) all_may_regress: bool,
 }
 
 impl Draft {
@@ -62,7 +62,7 @@ impl Draft {
     pub(super) fn open(&mut self, seen: &Observation, steps: Vec<Step>) -> Vec<Step> {
         let mut kept: Vec<Step> = Vec::new();
         for step in steps {
-            if self.all_may_fall || self.may_fall(&step) {
+            if self.all_may_regress || self.may_regress(&step) {
                 kept.push(step);
                 continue;
             }
@@ -89,19 +89,20 @@ impl Draft {
     }
 
     /// Whether a step that is reached now may no longer be reached when its turn comes.
-    pub(super) fn may_fall(&self, step: &Step) -> bool {
+    pub(super) fn may_regress(&self, step: &Step) -> bool {
         let about = match (&step.ensure, &step.on) {
             // A member may become the leader again for as long as it exists. Later the step is not planned any more.
             (Ensure::Host(HostState::LeaderMoved(_)), _) => return true,
             (
                 Ensure::Host(
-                    HostState::Learner(state::Learner { joiner })
-                    | HostState::Voter(state::Voter { joiner }),
+                    HostState::Learner(state::Learner { joining_node })
+                    | HostState::Voter(state::Voter { joining_node }),
                 ),
                 _,
-            ) => &joiner.name,
+            ) => &joining_node.name,
             (Ensure::Host(HostState::Backend(state::Backend { backend, .. })), Place::Host(on)) => {
-                return self.unmade.contains(&backend.name) || self.unmade.contains(on);
+                return self.to_be_removed.contains(&backend.name)
+                    || self.to_be_removed.contains(on);
             }
             (
                 Ensure::Host(HostState::Uncordoned(state::Uncordoned { node, .. }))
@@ -119,7 +120,7 @@ impl Draft {
             (Ensure::Host(_), Place::Host(node)) => node,
             (Ensure::Host(_), Place::Operator) | (Ensure::Infra(_), _) => return false,
         };
-        self.unmade.contains(about)
+        self.to_be_removed.contains(about)
     }
 
     /// Whether an earlier stage adds `peer` to the peers of keepalived on that host.
@@ -162,7 +163,7 @@ impl Draft {
         self.planning_stages
             .iter()
             .flat_map(|stage| &stage.steps)
-            .any(|step| matches!(step.handover, Some(Handover::JoinToken { .. })))
+            .any(|step| matches!(step.secret_transfer, Some(SecretTransfer::JoinToken { .. })))
     }
 
     pub(super) fn refuse(&mut self, refusal: Refusal) {

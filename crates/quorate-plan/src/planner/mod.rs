@@ -8,7 +8,7 @@ mod converge;
 mod convert;
 mod defragment;
 mod draft;
-mod leaver;
+mod leaving_node;
 mod maintain;
 mod old_address;
 mod old_address_rule;

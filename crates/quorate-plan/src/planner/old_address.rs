@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use super::{
-    convert::{Foreign, census},
+    convert::{Foreign, client_check},
     draft::Draft,
     old_address_rule::{hosts, on},
     preflight,
@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Intent, Observation, Planning, Refusal,
     kubeadm::Peer,
-    observation::{Caller, HostFacts, OldAddress, OldAddressRule},
+    observation::{ConnectedClient, HostFacts, OldAddress, OldAddressRule},
     seen::Missing,
     spec::BalancerSpec,
     step::Reason,
@@ -101,7 +101,7 @@ fn draft_retirement(
     let now = facts.old_address.get()?.as_ref();
     // Once the address is blocked, remaining clients cannot connect anyway. The run reports them at its end.
     if !now.is_some_and(|now| now.rule.refuse) {
-        for refusal in census::refusals(&foreign)? {
+        for refusal in client_check::refusals(&foreign)? {
             draft.refuse(refusal);
         }
     }
@@ -133,22 +133,22 @@ fn draft_retirement(
 /// A client that connected in the recorded time counts like one that is connected now.
 fn came(now: &OldAddress, original: &Peer, intent: &Intent, draft: &mut Draft) {
     let to = std::net::SocketAddr::new(original.address, 6443);
-    let callers: BTreeSet<Caller> = now
-        .callers
+    let connected_clients: BTreeSet<ConnectedClient> = now
+        .connected_clients
         .iter()
-        .map(|from| Caller {
+        .map(|from| ConnectedClient {
             to,
             from: *from,
             process: Some(format!("a client in the last {} s,", now.rule.remember_s)),
         })
         .collect();
-    if callers.is_empty() {
+    if connected_clients.is_empty() {
         return;
     }
     let node = original.name.clone();
     let refusal = Refusal::OldAddressInUse {
         node,
-        callers,
+        connected_clients,
         name: None,
     };
     if !refusal.accepted(&intent.accepted) {
@@ -196,7 +196,7 @@ fn not_now(what: &str, seen: String, way: &str) -> Refusal {
         what: format!("retiring the old address: {what}"),
         seen,
         way: way.into(),
-        mendable: true,
+        fixable: true,
     }
 }
 

@@ -151,8 +151,8 @@ fn host_refusals(
         });
     }
     if !intent.spec.hosts_file
-        && let Some(sight) = facts.endpoint.get()?
-        && sight.resolves.is_empty()
+        && let Some(view) = facts.endpoint.get()?
+        && view.resolves.is_empty()
     {
         found.push(Refusal::EndpointUnresolved {
             node: node.clone(),
@@ -279,11 +279,11 @@ fn ports_in_use(
     if role == Role::ControlPlane
         && intent.spec.shared_address().is_some()
         && facts.balancer.get()?.is_none()
-        && let Some(process) = listening.get(&ports::BALANCER_ON_MASTER)
+        && let Some(process) = listening.get(&ports::BALANCER_ON_CONTROL_PLANE)
     {
         found.push(Refusal::PortInUse {
             node: node.clone(),
-            port: ports::BALANCER_ON_MASTER,
+            port: ports::BALANCER_ON_CONTROL_PLANE,
             process: process.clone(),
         });
     }
@@ -385,7 +385,7 @@ pub(super) fn stopped_machines(intent: &Intent, seen: &Observation) -> Option<Pl
                 node: node.clone(),
                 address: machine.address,
             }),
-            handover: None,
+            secret_transfer: None,
             because: Reason::Wanted,
         });
         let what = format!("{node} to run; Quorate plans the rest after that");

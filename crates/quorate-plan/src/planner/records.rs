@@ -1,5 +1,5 @@
 //! Checks the DNS records of an endpoint without a load balancer, where the name has an address record for every control-plane node. Quorate only
-//! finds records that must not exist at the moment: the owner of the name has to change them. Start at [`one_master`] and [`of_leaver`].
+//! finds records that must not exist at the moment: the owner of the name has to change them. Start at [`one_control_plane_node`] and [`of_leaving_node`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use crate::{
 ///
 /// # Errors
 /// [`Refusal::EndpointRecords`]; [`Missing`] if a host did not report the addresses of the name.
-pub(super) fn one_master(
+pub(super) fn one_control_plane_node(
     intent: &Intent,
     seen: &Observation,
     original: &Peer,
@@ -36,11 +36,11 @@ pub(super) fn one_master(
 /// A record that has to be removed is reported early, except if it is the only one: then it has to stay until another node has a record.
 ///
 /// # Errors
-/// Like [`one_master`].
-pub(super) fn of_leaver(
+/// Like [`one_control_plane_node`].
+pub(super) fn of_leaving_node(
     intent: &Intent,
     seen: &Observation,
-    leaver: &NodeName,
+    leaving_node: &NodeName,
     addresses: &BTreeSet<IpAddr>,
     due: bool,
 ) -> Result<(), Refusal> {
@@ -49,7 +49,8 @@ pub(super) fn of_leaver(
         let its = records.intersection(addresses).filter(|_| may_go);
         its.copied().collect()
     };
-    let why = format!("{leaver} will be stopped; remove its record first, and wait for its TTL");
+    let why =
+        format!("{leaving_node} will be stopped; remove its record first, and wait for its TTL");
     refuse(intent, found(intent, seen, &BTreeSet::new(), its)?, why)
 }
 
@@ -67,10 +68,10 @@ fn found(
     }
     let hosts = spec.control_plane.keys().chain(spec.workers.keys());
     for node in hosts.filter(|node| !away.contains(*node)) {
-        let sight = seen.host(node)?.endpoint.get()?.as_ref();
+        let view = seen.host(node)?.endpoint.get()?.as_ref();
         let what =
             || Missing::not_looked(format!("what the endpoint's name resolves to on {node}"));
-        let wrong = wrong(&sight.ok_or_else(what)?.resolves);
+        let wrong = wrong(&view.ok_or_else(what)?.resolves);
         if !wrong.is_empty() {
             found.insert(node.clone(), wrong);
         }

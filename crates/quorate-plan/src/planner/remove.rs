@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{converge::Convergence, draft::Draft, leaver::Leaver, remove_worker};
+use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode, remove_worker};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     health::member_of,
@@ -43,17 +43,17 @@ fn draft_removal(
     {
         return remove_worker::add(&convergence, draft, &first, node, object);
     }
-    let leavers = match member {
+    let leaving_nodes = match member {
         Some((id, member)) => {
             if !member.learner {
                 odd_end(intent, &quorum, quorum.voter_count() - 1)?;
             }
-            let leaver = Leaver::of_member(intent, seen, &quorum, id, member, draft)?;
-            leaver.into_iter().collect()
+            let leaving_node = LeavingNode::of_member(intent, seen, &quorum, id, member, draft)?;
+            leaving_node.into_iter().collect()
         }
         None => {
             let left = convergence.left_behind(&quorum, &[]).into_iter();
-            left.filter(|leaver| leaver.node.as_ref() == Some(node))
+            left.filter(|leaving_node| leaving_node.node.as_ref() == Some(node))
                 .collect()
         }
     };
@@ -61,7 +61,7 @@ fn draft_removal(
         return Ok(());
     }
     convergence.disarm(draft, &first)?;
-    convergence.exchange(draft, &first, Vec::new(), leavers)
+    convergence.exchange(draft, &first, Vec::new(), leaving_nodes)
 }
 
 /// Refuses to end with an even number of voters. `apply` reaches the number in the file, which is always odd, in one run.
@@ -84,13 +84,13 @@ pub(super) fn odd_end(intent: &Intent, quorum: &Quorum, voters: usize) -> Result
 
 /// The edit that removes a node from the file.
 pub(super) fn taking_out(spec: &Spec, node: &NodeName) -> String {
-    let masters = spec.control_plane.len();
+    let control_plane_nodes = spec.control_plane.len();
     if !spec.control_plane.contains_key(node) {
         return format!(
             "it is not a control-plane node there: remove `{node}` from its list first"
         );
     }
-    let fewer = masters.saturating_sub(2).max(1);
+    let fewer = control_plane_nodes.saturating_sub(2).max(1);
     let leave: Vec<String> = spec
         .control_plane
         .keys()
@@ -99,7 +99,7 @@ pub(super) fn taking_out(spec: &Spec, node: &NodeName) -> String {
         .collect();
     if counted(spec) && leave.contains(&node.to_string()) {
         format!(
-            "change `controlPlane: {{ count: {masters} }}` to `count: {fewer}`, which removes {}",
+            "change `controlPlane: {{ count: {control_plane_nodes} }}` to `count: {fewer}`, which removes {}",
             leave.join(" and ")
         )
     } else if counted(spec) {
@@ -113,7 +113,7 @@ pub(super) fn taking_out(spec: &Spec, node: &NodeName) -> String {
     } else {
         format!(
             "remove the entry `name: {node}` from controlPlane.hosts, and remove another one too or add a replacement: {} control-plane nodes would be an even number",
-            masters - 1
+            control_plane_nodes - 1
         )
     }
 }

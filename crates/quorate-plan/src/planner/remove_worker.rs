@@ -1,6 +1,6 @@
 //! Removes a worker. Its Node object goes last: once it is deleted, other nodes take over its pods and their volumes.
 
-use super::{converge::Convergence, draft::Draft, leaver::carries_mark, rolling::asked};
+use super::{converge::Convergence, draft::Draft, leaving_node::has_marker, rolling::asked};
 use crate::{
     Ensure, InfraState, NodeName, Observation, Place, Reason, Refusal, Step, guard,
     kubeadm::Peer,
@@ -31,7 +31,7 @@ pub(super) fn add(
     let is_off = matches!(power, Some(Power::Off | Power::Absent));
     // Its address may belong to another machine by now.
     let is_ours = seen.host(node).is_ok_and(|facts| {
-        carries_mark(intent, facts)
+        has_marker(intent, facts)
             && matches!(facts.mark.get(), Ok(Some(mark)) if mark.node == *node)
     });
     let reset = intent.machine(node).map(|machine| {
@@ -71,7 +71,7 @@ pub(super) fn add(
         let off = Step {
             on: Place::Operator,
             ensure: Ensure::Infra(InfraState::MachineOff { node: node.clone() }),
-            handover: None,
+            secret_transfer: None,
             because: Reason::Asked,
         };
         draft.stage(seen, &titled("stop its machine"), None, vec![off]);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{
     converge::Convergence,
     draft::Draft,
-    leaver::{Leaver, carries_mark, carries_member},
+    leaving_node::{LeavingNode, has_marker, has_member_data},
     remove::odd_end,
     situation,
 };
@@ -39,31 +39,31 @@ fn draft_repair(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Resul
         if !member.learner && !is_gone(intent, &condition, &member.peer_urls) {
             continue;
         }
-        let leaver = if member.learner {
+        let leaving_node = if member.learner {
             // A learner has no vote, so it does not matter whether its host is dead.
-            Some(Leaver::learner(intent, seen, *id, member)?)
+            Some(LeavingNode::learner(intent, seen, *id, member)?)
         } else {
             voters -= 1;
-            Leaver::of_member(intent, seen, &quorum, *id, member, draft)?
+            LeavingNode::of_member(intent, seen, &quorum, *id, member, draft)?
         };
-        leaving.extend(leaver);
+        leaving.extend(leaving_node);
     }
     if voters != quorum.voter_count() {
         odd_end(intent, &quorum, voters)?;
     }
     // Learners come first, because they block every other change.
-    leaving.sort_by_key(|leaver| leaver.votes());
+    leaving.sort_by_key(|leaving_node| leaving_node.votes());
     let mut left = convergence.left_behind(&quorum, &leaving);
-    left.retain(|leaver| is_left(intent, seen, leaver));
+    left.retain(|leaving_node| is_left(intent, seen, leaving_node));
     leaving.extend(left);
     let mut voters = quorum.voter_count();
     convergence.disarm(draft, &first)?;
-    for leaver in &leaving {
-        convergence.remove(draft, &first, leaver, voters, None, []);
-        voters -= usize::from(leaver.votes());
+    for leaving_node in &leaving {
+        convergence.remove(draft, &first, leaving_node, voters, None, []);
+        voters -= usize::from(leaving_node.votes());
     }
-    for leaver in &leaving {
-        convergence.clear_away(draft, &first, leaver);
+    for leaving_node in &leaving {
+        convergence.clear_away(draft, &first, leaving_node);
     }
     unfinished(intent, &convergence, &quorum, draft)?;
     let steps = vec![
@@ -149,11 +149,10 @@ fn is_gone(intent: &Intent, condition: &Condition, peer_urls: &BTreeSet<String>)
 
 /// Whether a node was left behind. If the operator's machine does not know the node and its kubelet still renews its lease, something still runs
 /// there.
-fn is_left(intent: &Intent, seen: &Observation, leaver: &Leaver) -> bool {
-    leaver
-        .node
-        .as_ref()
-        .is_none_or(|node| intent.retired.contains_key(node) || !kubelet_lives(seen, node))
+fn is_left(intent: &Intent, seen: &Observation, leaving_node: &LeavingNode) -> bool {
+    leaving_node.node.as_ref().is_none_or(|node| {
+        intent.removed_from_spec.contains_key(node) || !kubelet_lives(seen, node)
+    })
 }
 
 /// Resets hosts in the file that have data of an etcd member but are no members: their join was interrupted, or their member was removed and the host
@@ -176,7 +175,7 @@ fn unfinished(
         let Ok(facts) = convergence.seen.host(node) else {
             continue;
         };
-        if !votes && carries_mark(intent, facts) && carries_member(facts)? {
+        if !votes && has_marker(intent, facts) && has_member_data(facts)? {
             let reset = convergence.reset_of(node, machine.address);
             let title = format!("Roll back the join of {node}");
             draft.stage(convergence.seen, &title, None, vec![reset]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{
     converge::Convergence,
     draft::Draft,
-    leaver::{Leaver, carries_mark, carries_member},
+    leaving_node::{LeavingNode, has_marker, has_member_data},
     preflight,
     remove::{odd_end, putting_in_place},
     situation,
@@ -69,14 +69,14 @@ fn draft_exchange(
     let votes = leaves.is_some_and(|(_, member)| !member.learner);
     let end = quorum.voter_count() + usize::from(joins) - usize::from(votes);
     odd_end(intent, &quorum, end)?;
-    let leavers = match leaves {
+    let leaving_nodes = match leaves {
         Some((id, member)) => {
-            let leaver = Leaver::of_member(intent, seen, &quorum, id, member, draft)?;
-            leaver.into_iter().collect()
+            let leaving_node = LeavingNode::of_member(intent, seen, &quorum, id, member, draft)?;
+            leaving_node.into_iter().collect()
         }
         None => {
             let left = convergence.left_behind(&quorum, &[]).into_iter();
-            left.filter(|leaver| leaver.node.as_ref() == Some(node))
+            left.filter(|leaving_node| leaving_node.node.as_ref() == Some(node))
                 .collect()
         }
     };
@@ -86,7 +86,7 @@ fn draft_exchange(
     convergence.disarm(draft, &first)?;
     convergence.machines(draft);
     convergence.hosts(draft);
-    convergence.exchange(draft, &first, vec![with.clone()], leavers)?;
+    convergence.exchange(draft, &first, vec![with.clone()], leaving_nodes)?;
     convergence.inherit_backups(draft, [with]);
     Ok(())
 }
@@ -140,19 +140,21 @@ fn draft_in_place(
     match leaving {
         Some(id) => {
             let told = &quorum.members[&id];
-            let Some(leaver) = Leaver::of_member(intent, seen, &quorum, id, told, draft)? else {
+            let Some(leaving_node) =
+                LeavingNode::of_member(intent, seen, &quorum, id, told, draft)?
+            else {
                 return Ok(());
             };
             let voters = quorum.voter_count();
-            let next = Some(node).filter(|_| leaver.votes() && voters == 3);
-            convergence.remove(draft, &first, &leaver, voters, next, []);
-            convergence.clear_places(draft, &first, &leaver);
-            draft.unmade.insert(node.clone());
+            let next = Some(node).filter(|_| leaving_node.votes() && voters == 3);
+            convergence.remove(draft, &first, &leaving_node, voters, next, []);
+            convergence.clear_places(draft, &first, &leaving_node);
+            draft.to_be_removed.insert(node.clone());
             // It no longer votes when its turn to join comes.
             convergence.voters.remove(node);
         }
         None if now.is_none() => {
-            let left = Leaver::left(Some(node.clone()), [machine.address].into());
+            let left = LeavingNode::left(Some(node.clone()), [machine.address].into());
             convergence.clear_places(draft, &first, &left);
         }
         None => {}
@@ -163,7 +165,7 @@ fn draft_in_place(
         None => true,
         Some(facts) => {
             leaving.is_some()
-                || (now.is_none() && carries_mark(intent, facts) && carries_member(facts)?)
+                || (now.is_none() && has_marker(intent, facts) && has_member_data(facts)?)
         }
     };
     if seen_host.is_none() && draft.planning_stages.is_empty() {
@@ -171,26 +173,26 @@ fn draft_in_place(
         return Ok(());
     }
     if resets && now == leaving {
-        draft.unmade.insert(node.clone());
+        draft.to_be_removed.insert(node.clone());
         let title = format!("Remove {node}: reset the host");
         let reset = convergence.reset_of(node, machine.address);
         draft.stage(seen, &title, None, vec![reset]);
     }
     // Data from the earlier installation is no reason to refuse the host.
-    if !draft.unmade.contains(node) {
+    if !draft.to_be_removed.contains(node) {
         for refusal in preflight::refusals_of(intent, seen, |host| host == node) {
             draft.refuse(refusal);
         }
         situation::one_authority(seen, &first, [node], [])?;
     }
     convergence.hosts(draft);
-    let joiner = std::slice::from_ref(node);
+    let joining_node = std::slice::from_ref(node);
     if leaving.is_none() {
-        convergence.none_emptied(joiner)?;
+        convergence.none_emptied(joining_node)?;
     }
     if !back || leaving.is_some() {
-        convergence.rehearse(draft, joiner)?;
-        convergence.issue(draft, &first, joiner);
+        convergence.render_manifests(draft, joining_node)?;
+        convergence.issue(draft, &first, joining_node);
     }
     convergence.join(draft, &first, node, &BTreeSet::new())?;
     convergence.inherit_backups(draft, [node]);

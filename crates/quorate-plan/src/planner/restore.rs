@@ -9,16 +9,16 @@ use super::{
     backups,
     converge::Convergence,
     draft::Draft,
-    leaver::{Leaver, carries_mark},
+    leaving_node::{LeavingNode, has_marker},
     preflight, situation,
 };
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     backup::BackupDescription,
     change::Change,
+    dry_run,
     guard::restore::{continuable, has_control_plane, unconfirmed},
     image::minor_version,
-    rehearsal,
     restore::{Restore, RestorePhase},
     seen::Missing,
     state::{self, HostState, Status},
@@ -44,7 +44,7 @@ impl Restore {
             true => backup.members.clone(),
             false => listed,
         };
-        former.extend(intent.retired.keys().cloned());
+        former.extend(intent.removed_from_spec.keys().cloned());
         let summary = &backup.summary;
         let mut revision = Self::first_revision(summary.revision, summary.created_s, now_s);
         for (_, record) in seen.restores() {
@@ -189,14 +189,14 @@ impl<'a> Restoration<'a> {
             let facts = seen.host(node)?;
             let manifests = facts.manifests.get()?;
             let has_joined = facts.kubeconfigs.get()?.contains_key("kubelet.conf");
-            if !rehearsal::FILES
+            if !dry_run::FILES
                 .iter()
                 .all(|name| manifests.contains_key(*name))
                 || !has_joined
             {
                 new.insert(node.clone());
             }
-            if new.contains(node) || !carries_mark(intent, facts) {
+            if new.contains(node) || !has_marker(intent, facts) {
                 to_prepare.insert(node.clone());
             }
         }
@@ -223,9 +223,9 @@ impl<'a> Restoration<'a> {
         self.prepare(draft)?;
         self.replace_data(draft)?;
         // What etcd and the API report now says nothing about the restored cluster.
-        draft.all_may_fall = !draft.planning_stages.is_empty();
+        draft.all_may_regress = !draft.planning_stages.is_empty();
         self.serve(draft)?;
-        draft.all_may_fall = false;
+        draft.all_may_regress = false;
         self.finish(draft);
         Ok(())
     }
@@ -297,7 +297,7 @@ impl<'a> Restoration<'a> {
 
     /// A new node without the encryption flags of the old ones could not read a Secret.
     fn like_the_backup(&self, node: &NodeName) -> Result<(), Refusal> {
-        let differences = rehearsal::compare_with_backup(self.cluster.seen, node, self.backup)?;
+        let differences = dry_run::compare_with_backup(self.cluster.seen, node, self.backup)?;
         if differences.is_empty() {
             return Ok(());
         }
@@ -383,7 +383,7 @@ impl<'a> Restoration<'a> {
             .first()
             .ok_or_else(|| Missing::not_looked("a control-plane node"))?;
         cluster.serving(draft, &nodes);
-        draft.all_may_fall = !draft.planning_stages.is_empty();
+        draft.all_may_regress = !draft.planning_stages.is_empty();
         let mut steps = Vec::new();
         for peer in &self.restore.members {
             let registered = state::Registered {
@@ -407,10 +407,10 @@ impl<'a> Restoration<'a> {
         let gone = self.restore.former.union(&self.backup.members);
         for node in gone.filter(|node| cluster.spec.machine(node).is_none()) {
             let address = cluster.intent.machine(node).map(|machine| machine.address);
-            let leaver = Leaver::left(Some(node.clone()), address.into_iter().collect());
+            let leaving_node = LeavingNode::left(Some(node.clone()), address.into_iter().collect());
             match cluster.seen.host(node) {
-                Ok(_) => cluster.clear_away(draft, first, &leaver),
-                Err(_) => cluster.clear_places(draft, first, &leaver),
+                Ok(_) => cluster.clear_away(draft, first, &leaving_node),
+                Err(_) => cluster.clear_places(draft, first, &leaving_node),
             }
         }
         Ok(())
@@ -430,10 +430,8 @@ impl<'a> Restoration<'a> {
             )
         };
         // An unreachable worker must not keep the control plane down.
-        let is_reachable = |node: &&NodeName| {
-            seen.host(node)
-                .is_ok_and(|facts| carries_mark(intent, facts))
-        };
+        let is_reachable =
+            |node: &&NodeName| seen.host(node).is_ok_and(|facts| has_marker(intent, facts));
         let workers = spec.workers.keys().filter(is_reachable);
         let workers = workers.map(|node| finished(node, true));
         draft.stage(

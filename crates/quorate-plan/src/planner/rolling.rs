@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use super::{converge::Convergence, draft::Draft, leaver::Leaver};
+use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode};
 use crate::{
     NodeName, Refusal, Spec,
     change::Change,
@@ -136,8 +136,8 @@ impl Roll<'_> {
         // Clients of the only control-plane node have nowhere to go.
         let moves = change.is_some() && !steps.is_empty();
         if moves {
-            let leaver = Leaver::left(Some(node.clone()), [peer.address].into());
-            let mut removals = convergence.backend_gone(&leaver, Reason::Asked);
+            let leaving_node = LeavingNode::left(Some(node.clone()), [peer.address].into());
+            let mut removals = convergence.backend_removed(&leaving_node, Reason::Asked);
             // With a shared address, its own load balancer keeps running and may have all clients.
             if convergence.spec.shared_address().is_some() {
                 removals.push(asked(

@@ -10,7 +10,7 @@ use crate::{
     adopted::Adopted,
     guard::EARLIER_VOLUME,
     kubeadm::ClusterSettings,
-    observation::{Founding, HostFacts, MachineKind, VolumeContent},
+    observation::{Bootstrap, HostFacts, MachineKind, VolumeContent},
     quorum::Quorum,
     seen::{Missing, Seen},
     spec::{BringUp, Role},
@@ -52,7 +52,11 @@ pub(super) fn adopted(spec: &Spec, seen: &Observation) -> Result<Option<Adopted>
     };
     match config {
         Ok(config) => match config.as_ref().and_then(|config| config.adopted.as_deref()) {
-            Some(adopted) => Ok(Some(like_a_master(spec, seen, adopted.clone())?)),
+            Some(adopted) => Ok(Some(like_a_control_plane_node(
+                spec,
+                seen,
+                adopted.clone(),
+            )?)),
             None => Ok(None),
         },
         Err(missing) if spec.control_plane.keys().any(|node| foreign(seen, node)) => Err(missing),
@@ -62,7 +66,11 @@ pub(super) fn adopted(spec: &Spec, seen: &Observation) -> Result<Option<Adopted>
 
 /// Adds the settings that are only known on a control-plane node. A node that joined later is preferred, so that the source stays the same when the
 /// original node is removed.
-fn like_a_master(spec: &Spec, seen: &Observation, adopted: Adopted) -> Result<Adopted, Missing> {
+fn like_a_control_plane_node(
+    spec: &Spec,
+    seen: &Observation,
+    adopted: Adopted,
+) -> Result<Adopted, Missing> {
     let mut first = None;
     for facts in spec
         .control_plane
@@ -120,7 +128,11 @@ pub(super) fn settings(
     if let Goal::Restore { backup, .. } = &intent.goal {
         timers.inherit(&backup.manifests);
     } else {
-        let nodes = spec.control_plane.keys().chain(intent.retired.keys()).rev();
+        let nodes = spec
+            .control_plane
+            .keys()
+            .chain(intent.removed_from_spec.keys())
+            .rev();
         for manifests in nodes.filter_map(|node| seen.host(node).ok()?.manifests.get().ok()) {
             timers.inherit(manifests);
         }
@@ -143,31 +155,31 @@ pub(super) fn settings(
 ///
 /// # Errors
 /// [`Refusal::WrongClusterFile`] if a control-plane node that left the file has etcd data, [`Missing`] if a host was not observed.
-pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Founding>, Refusal> {
+pub(super) fn bootstrap(intent: &Intent, seen: &Observation) -> Result<Option<Bootstrap>, Refusal> {
     let spec = &intent.spec;
-    let mut blank = true;
+    let mut empty = true;
     for node in spec.control_plane.keys() {
         let facts = match seen.hosts.get(node) {
             Some(Seen::Known { value, .. }) => value,
             Some(Seen::Unknown(missing)) => return Err(missing.clone().into()),
             None => return Err(Missing::not_looked(format!("host {node}")).into()),
         };
-        match facts.founding.get()? {
-            Some(founding) if !founding.done => {
-                return in_progress(spec, seen, node, founding);
+        match facts.bootstrap.get()? {
+            Some(bootstrap) if !bootstrap.done => {
+                return in_progress(spec, seen, node, bootstrap);
             }
-            Some(_) => blank = false,
+            Some(_) => empty = false,
             None => {}
         }
         let data = facts.etcd_data.get()?;
         if data.wal || data.marker.is_some() || facts.manifests.get()?.contains_key("etcd") {
-            blank = false;
+            empty = false;
         }
         if earlier_volume(facts)? {
-            blank = false;
+            empty = false;
         }
     }
-    if !blank {
+    if !empty {
         return Ok(None);
     }
     // Reinstalled control-plane nodes are empty too. The data of their cluster may still be on a node that the file no longer names.
@@ -187,7 +199,7 @@ pub(super) fn founding(intent: &Intent, seen: &Observation) -> Result<Option<Fou
         BringUp::Together => spec.control_plane.keys().cloned().collect(),
         BringUp::OneByOne => spec.control_plane.keys().take(1).cloned().collect(),
     };
-    Ok(Some(Founding::of(nodes)))
+    Ok(Some(Bootstrap::of(nodes)))
 }
 
 /// If the file no longer names all initial members of a bootstrap, but etcd has a quorum, the bootstrap is over. The cluster is then an ordinary one
@@ -199,16 +211,16 @@ fn in_progress(
     spec: &Spec,
     seen: &Observation,
     node: &NodeName,
-    founding: &Founding,
-) -> Result<Option<Founding>, Refusal> {
+    bootstrap: &Bootstrap,
+) -> Result<Option<Bootstrap>, Refusal> {
     let named = |node: &NodeName| spec.control_plane.contains_key(node);
-    if founding.nodes.iter().all(named) {
-        return Ok(Some(founding.clone()));
+    if bootstrap.nodes.iter().all(named) {
+        return Ok(Some(bootstrap.clone()));
     }
     if matches!(Quorum::of(seen), Ok(Some(_))) {
         return Ok(None);
     }
-    let names: Vec<&str> = founding.nodes.iter().map(NodeName::as_str).collect();
+    let names: Vec<&str> = bootstrap.nodes.iter().map(NodeName::as_str).collect();
     Err(Refusal::HostNotEmpty {
         node: node.clone(),
         found: format!("an unfinished bootstrap on {}", names.join(", ")),
@@ -223,13 +235,13 @@ fn in_progress(
 pub(super) fn voters(
     spec: &Spec,
     seen: &Observation,
-    founding: Option<&Founding>,
+    bootstrap: Option<&Bootstrap>,
 ) -> Result<BTreeSet<NodeName>, Refusal> {
-    let quorum = match (founding, Quorum::of(seen)) {
+    let quorum = match (bootstrap, Quorum::of(seen)) {
         (_, Ok(Some(quorum))) => quorum,
         // During a bootstrap etcd may not respond yet.
         (Some(_), Ok(None) | Err(_)) => return Ok(BTreeSet::new()),
-        (None, Ok(None)) => return Err(not_blank(spec, seen)?),
+        (None, Ok(None)) => return Err(not_empty(spec, seen)?),
         (None, Err(missing)) => return Err(missing.into()),
     };
     let mut voters = BTreeSet::new();
@@ -254,7 +266,7 @@ pub(super) fn voters(
         }
     }
     // Members that the file does not name are removed. But if the file names none of the voters, it belongs to another cluster.
-    if unnamed.is_empty() || (founding.is_none() && !voters.is_empty()) {
+    if unnamed.is_empty() || (bootstrap.is_none() && !voters.is_empty()) {
         Ok(voters)
     } else {
         Err(Refusal::WrongClusterFile { names: unnamed })
@@ -268,14 +280,14 @@ fn earlier_volume(facts: &HostFacts) -> Result<bool, Missing> {
 }
 
 /// No etcd runs, but not every host is empty. Names the host and the data on it.
-fn not_blank(spec: &Spec, seen: &Observation) -> Result<Refusal, Missing> {
+fn not_empty(spec: &Spec, seen: &Observation) -> Result<Refusal, Missing> {
     for node in spec.control_plane.keys() {
         let facts = seen.host(node)?;
         let data = facts.etcd_data.get()?;
         let found = match (&data.marker, data.wal) {
             (Some(marker), _) => format!("the marker of etcd member {}", marker.member),
             (None, true) => "etcd data".into(),
-            (None, false) if facts.founding.get()?.is_some() => "a finished bootstrap".into(),
+            (None, false) if facts.bootstrap.get()?.is_some() => "a finished bootstrap".into(),
             (None, false) if earlier_volume(facts)? => EARLIER_VOLUME.into(),
             (None, false) => continue,
         };
@@ -298,7 +310,7 @@ pub(super) fn established(
     seen: &Observation,
     voters: &BTreeSet<NodeName>,
 ) -> Result<BTreeSet<NodeName>, Missing> {
-    let mut founders = BTreeSet::new();
+    let mut initial_members = BTreeSet::new();
     let mut joined: BTreeMap<NodeName, BTreeSet<String>> = BTreeMap::new();
     for node in voters {
         let manifests = seen.host(node)?.manifests.get()?;
@@ -317,12 +329,12 @@ pub(super) fn established(
                 joined.insert(node.clone(), names.collect());
             }
             None => {
-                founders.insert(node.clone());
+                initial_members.insert(node.clone());
             }
         }
     }
-    if !founders.is_empty() {
-        return Ok(founders);
+    if !initial_members.is_empty() {
+        return Ok(initial_members);
     }
     let found = |node: &NodeName, other: &NodeName| {
         joined
@@ -357,11 +369,11 @@ pub(super) fn established(
 pub(super) fn one_authority<'a>(
     seen: &Observation,
     first: &NodeName,
-    masters: impl IntoIterator<Item = &'a NodeName>,
+    control_plane_nodes: impl IntoIterator<Item = &'a NodeName>,
     workers: impl IntoIterator<Item = &'a NodeName>,
 ) -> Result<(), Refusal> {
     let authority = &seen.host(first)?.pki.get()?.authority;
-    for node in masters {
+    for node in control_plane_nodes {
         let own = &seen.host(node)?.pki.get()?.authority;
         if authority.is_some() && own.is_some() && own != authority {
             return Err(Refusal::ForeignAuthority {

@@ -5,7 +5,7 @@
 //! sharing an address, unless the name of the original endpoint resolves to it.
 
 use super::{
-    convert::{Foreign, endpoint, lead_proxies},
+    convert::{Foreign, endpoint, switch_proxies},
     draft::Draft,
     preflight,
 };
@@ -32,7 +32,7 @@ pub(super) fn plan(intent: &Intent, seen: &Observation) -> Planning {
 }
 
 fn draft_way_back(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(), Refusal> {
-    one_master(seen)?;
+    one_control_plane_node(seen)?;
     let foreign = Foreign::of(intent, seen)?;
     let first = foreign.original.name.clone();
     let back = |on: &_, ensure| vec![foreign.step(on, ensure, Reason::TakenBack)];
@@ -41,15 +41,17 @@ fn draft_way_back(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Res
         // In the reverse order of the conversion.
         let mut nodes = vec![(foreign.original.clone(), true)];
         nodes.extend(workers.iter().map(|worker| (worker.clone(), false)));
-        for (node, master) in nodes.into_iter().rev() {
+        for (node, control_plane_node) in nodes.into_iter().rev() {
             let on = node.name.clone();
             let title = format!("Switch {on} back to the old address");
-            let ensure =
-                HostState::KubeconfigsRestored(state::KubeconfigsRestored { node, master });
+            let ensure = HostState::KubeconfigsRestored(state::KubeconfigsRestored {
+                node,
+                control_plane_node,
+            });
             draft.stage(seen, &title, None, back(&on, ensure));
         }
         if let Some(server) = &kept.proxy {
-            lead_proxies(&foreign, draft, server, literal(server).as_ref())?;
+            switch_proxies(&foreign, draft, server, literal(server).as_ref())?;
         }
         if let Some(server) = &kept.cluster_info {
             let ensure = HostState::ClusterInfo(state::ClusterInfo {
@@ -76,14 +78,17 @@ fn draft_way_back(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Res
             back(&first, ensure),
         );
     }
-    let aside = |on: &_| {
+    let archived = |on: &_| {
         foreign.step(
             on,
             HostState::BackupArchived(state::BackupArchived {}),
             Reason::TakenBack,
         )
     };
-    let steps = workers.iter().map(|worker| aside(&worker.name)).collect();
+    let steps = workers
+        .iter()
+        .map(|worker| archived(&worker.name))
+        .collect();
     draft.stage(seen, "Archive the backups of the workers", None, steps);
     if foreign.intent.spec.shared_address().is_some() && !endpoint::needs_shared_address(&foreign)?
     {
@@ -99,13 +104,13 @@ fn draft_way_back(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Res
     }
     // The backup of the control-plane node comes last, because the rollback depends on it.
     let title = "Archive the backup of the control-plane node";
-    draft.stage(seen, title, None, vec![aside(&first)]);
+    draft.stage(seen, title, None, vec![archived(&first)]);
     Ok(())
 }
 
 /// # Errors
 /// [`Refusal::CannotRollBack`] if more than one control-plane node votes, [`Refusal::LearnerPresent`] if another one is about to.
-fn one_master(seen: &Observation) -> Result<(), Refusal> {
+fn one_control_plane_node(seen: &Observation) -> Result<(), Refusal> {
     let quorum = Quorum::of(seen)?.ok_or_else(|| Missing::not_looked("a running etcd"))?;
     let voters = quorum.voter_count();
     if voters > 1 {

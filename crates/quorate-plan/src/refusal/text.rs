@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
-use crate::{MemberId, observation::Caller};
+use crate::{MemberId, observation::ConnectedClient};
 
 /// The command that rolls back interrupted joins and deletes what removed members left behind.
 pub(super) const REPAIR: &str = "quorate repair";
@@ -36,8 +36,8 @@ pub(super) fn whose_alarm(member: MemberId, has_left: bool) -> String {
 }
 
 /// Describes the clients that still use the old address. `name`: the endpoint's name, if it resolves to that address.
-pub(super) fn clients(callers: &BTreeSet<Caller>, name: Option<&str>) -> String {
-    let (count, who) = (callers.len(), list(callers));
+pub(super) fn clients(connected_clients: &BTreeSet<ConnectedClient>, name: Option<&str>) -> String {
+    let (count, who) = (connected_clients.len(), list(connected_clients));
     let clients = if count == 1 { "client" } else { "clients" };
     match name {
         None => format!("{count} {clients} still connected to the old address: {who}"),

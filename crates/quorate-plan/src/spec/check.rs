@@ -81,9 +81,9 @@ pub(super) fn check(
         .backups
         .map(|keys| super::backups::check(findings, keys));
     let bring_up = bootstrap(findings, control_plane.bootstrap, control_plane.bring_up);
-    let masters = ways.group(
+    let control_plane_nodes = ways.group(
         findings,
-        Group::MASTERS,
+        Group::CONTROL_PLANE,
         control_plane.count.as_ref(),
         control_plane.hosts.as_ref(),
         &control_plane.span,
@@ -114,11 +114,11 @@ pub(super) fn check(
     };
     let everyone: Vec<&Found> = balancer_hosts
         .iter()
-        .chain(&masters)
+        .chain(&control_plane_nodes)
         .chain(&workers)
         .collect();
     hosts::unique(findings, &everyone);
-    hosts::zones(findings, &masters);
+    hosts::zones(findings, &control_plane_nodes);
 
     let network = file.network.unwrap_or_default();
     let nets = nets::networks(findings, &network, subnet.as_ref(), &everyone, &file.span);
@@ -127,7 +127,7 @@ pub(super) fn check(
         findings,
         nets.as_ref(),
         network.cni.as_ref().map(|at| &at.value),
-        masters.len() + workers.len(),
+        control_plane_nodes.len() + workers.len(),
     );
     let resolved = endpoint::endpoint(
         findings,
@@ -135,7 +135,7 @@ pub(super) fn check(
         kind,
         name.as_ref(),
         balancers.as_ref(),
-        &masters,
+        &control_plane_nodes,
         &file.span,
     );
     let cni = cni(network.cni);
@@ -148,7 +148,7 @@ pub(super) fn check(
         endpoint: resolved.name,
         balancer: balancers.spec(),
         hosts_file: resolved.hosts_file,
-        control_plane: machines(masters),
+        control_plane: machines(control_plane_nodes),
         bring_up: bring_up.unwrap_or(match kind {
             ProviderKind::Local => BringUp::Together,
             ProviderKind::Ssh | ProviderKind::Terraform => BringUp::OneByOne,
@@ -297,7 +297,7 @@ fn voter_count(findings: &mut Findings<'_>, voters: u64, span: raw::Span) {
         1 => {
             findings
                 .report(
-                    Code::OneMaster,
+                    Code::OneControlPlaneNode,
                     span,
                     "a single control-plane node has no fault tolerance",
                 )

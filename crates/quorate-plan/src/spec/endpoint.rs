@@ -138,7 +138,7 @@ pub(super) fn balancers(
         BalancerKind::Quorate
             if matches!(
                 balancer.on.as_ref().map(|at| at.value),
-                Some(BalancerOn::ControlPlane | BalancerOn::Masters)
+                Some(BalancerOn::ControlPlane | BalancerOn::FormerName)
             ) =>
         {
             shared(findings, ways, balancer, span).map(Balancers::Shared)
@@ -298,7 +298,7 @@ pub(super) fn endpoint(
     kind: Option<ProviderKind>,
     cluster: Option<&ClusterName>,
     balancers: Option<&Balancers>,
-    masters: &[Found],
+    control_plane_nodes: &[Found],
     file: &Range<usize>,
 ) -> Option<Resolved> {
     let behind: &[Found] = match balancers {
@@ -342,7 +342,7 @@ pub(super) fn endpoint(
     };
     let address: Option<Ipv4Addr> = host.parse().ok();
     if let Some(written) = &endpoint.host {
-        judge(findings, written, address, balancers, masters);
+        judge(findings, written, address, balancers, control_plane_nodes);
     }
     if let Some(Balancers::Dns) = balancers {
         led_by_records_alone(findings, endpoint, address, port);
@@ -498,18 +498,23 @@ fn judge(
     written: &At<String>,
     address: Option<Ipv4Addr>,
     balancers: Option<&Balancers>,
-    masters: &[Found],
+    control_plane_nodes: &[Found],
 ) {
     let span = || written.span.clone();
-    let master = masters.iter().find(|master| match address {
-        Some(address) => master.address == address,
-        None => master.name.as_str() == written.value,
-    });
-    if let Some(master) = master {
+    let control_plane_node = control_plane_nodes
+        .iter()
+        .find(|control_plane_node| match address {
+            Some(address) => control_plane_node.address == address,
+            None => control_plane_node.name.as_str() == written.value,
+        });
+    if let Some(control_plane_node) = control_plane_node {
         let found = findings.report(
-            Code::EndpointIsMaster,
+            Code::EndpointIsControlPlaneNode,
             span(),
-            format!("the endpoint is one control-plane node, `{}`", master.name),
+            format!(
+                "the endpoint is one control-plane node, `{}`",
+                control_plane_node.name
+            ),
         );
         found.label = "if it fails, the API is unavailable".into();
         found

@@ -44,7 +44,7 @@ const HOST_NAME_LENGTH_MAX: usize = 64;
 const OUTSIDE: &str = "outside";
 
 impl Group {
-    pub(super) const MASTERS: Self = Self {
+    pub(super) const CONTROL_PLANE: Self = Self {
         key: "controlPlane",
         prefix: "cp",
         first: 11,
@@ -309,7 +309,9 @@ impl Ways<'_> {
         };
         let why = match self.kind {
             Some(ProviderKind::Local) => "local hosts have one disk",
-            Some(ProviderKind::Ssh | ProviderKind::Terraform) | None if group != Group::MASTERS => {
+            Some(ProviderKind::Ssh | ProviderKind::Terraform) | None
+                if group != Group::CONTROL_PLANE =>
+            {
                 "etcd runs only on control-plane nodes"
             }
             Some(ProviderKind::Ssh | ProviderKind::Terraform) | None => {
@@ -507,7 +509,7 @@ pub(super) fn unique(findings: &mut Findings<'_>, everyone: &[&Found]) {
             let shared = balances(first) != balances(host);
             let (code, message) = if shared {
                 (
-                    Code::BalancerOnMaster,
+                    Code::BalancerOnControlPlane,
                     format!(
                         "the load balancer `{}` and `{}` are the same host",
                         first.name, host.name
@@ -540,11 +542,11 @@ pub(super) fn unique(findings: &mut Findings<'_>, everyone: &[&Found]) {
 }
 
 /// Reports control-plane nodes whose zones reduce the number of failures that they tolerate.
-pub(super) fn zones(findings: &mut Findings<'_>, masters: &[Found]) {
+pub(super) fn zones(findings: &mut Findings<'_>, control_plane_nodes: &[Found]) {
     let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    for master in masters {
+    for control_plane_node in control_plane_nodes {
         // Zones are only judged if every control-plane node has one.
-        let Some(zone) = &master.machine.zone else {
+        let Some(zone) = &control_plane_node.machine.zone else {
             return;
         };
         *zones.entry(zone).or_default() += 1;
@@ -556,8 +558,8 @@ pub(super) fn zones(findings: &mut Findings<'_>, masters: &[Found]) {
     else {
         return;
     };
-    let span = masters[0].name_span.clone();
-    if masters.len() > 1 && zones.len() == 1 {
+    let span = control_plane_nodes[0].name_span.clone();
+    if control_plane_nodes.len() > 1 && zones.len() == 1 {
         findings
             .report(
                 Code::OneZone,
@@ -565,14 +567,16 @@ pub(super) fn zones(findings: &mut Findings<'_>, masters: &[Found]) {
                 format!("all {most} control-plane nodes are in zone `{zone}`"),
             )
             .label = "spread them over three zones".into();
-    } else if masters.len() > 1 && masters.len() - most < votes::needed(masters.len()) {
+    } else if control_plane_nodes.len() > 1
+        && control_plane_nodes.len() - most < votes::needed(control_plane_nodes.len())
+    {
         findings
             .report(
                 Code::TwoZones,
                 span,
                 format!(
                     "{most} of {} control-plane nodes are in zone `{zone}`: its loss stops the cluster",
-                    masters.len()
+                    control_plane_nodes.len()
                 ),
             )
             .label = "spread them over three zones".into();

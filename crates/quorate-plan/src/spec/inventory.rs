@@ -20,7 +20,7 @@ pub struct Inventory {
     /// Port of the endpoint.
     pub port: u16,
     /// The control-plane nodes, without those that are about to leave.
-    pub masters: Vec<Listed>,
+    pub control_plane_nodes: Vec<Listed>,
     /// Workers.
     pub workers: Vec<Listed>,
     /// The group in which control-plane nodes are registered as targets.
@@ -94,7 +94,7 @@ pub(super) fn fill(
     };
     without(findings, &mut control_plane.count, "count", why);
     without(findings, &mut control_plane.hosts, "hosts", why);
-    control_plane.hosts = list(inventory.masters);
+    control_plane.hosts = list(inventory.control_plane_nodes);
     control_plane.span = place.clone();
     let workers = workers.get_or_insert_default();
     without(findings, &mut workers.count, "count", why);

@@ -221,8 +221,8 @@ impl Spec {
 
     /// Hosts that only run a load balancer.
     fn balancer_hosts(&self) -> impl Iterator<Item = (&NodeName, &Machine)> {
-        let are_masters = self.shared_address().is_some();
-        self.balancers().filter(move |_| !are_masters)
+        let are_control_plane = self.shared_address().is_some();
+        self.balancers().filter(move |_| !are_control_plane)
     }
 
     /// The shared address of the control-plane nodes. `None`: they share none.

@@ -322,7 +322,7 @@ words! {
         /// On the control-plane nodes, which share an address. Not possible where an address cannot move between hosts, as in cloud networks.
         ControlPlane = "controlPlane",
         /// The earlier name of `controlPlane`.
-        Masters = "masters",
+        FormerName = "masters",
     }
 
     /// How a new cluster is bootstrapped.

@@ -3,13 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, observation::Founding};
+use crate::{NodeName, Observation, change::Change, observation::Bootstrap};
 
 /// The host has the complete CA set: cluster, front proxy, etcd, service accounts. The host creates it, or gets a copy from another host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Authority {
     /// The bootstrap that the CA set is created for.
-    pub founding: Option<Founding>,
+    #[serde(rename = "founding")]
+    pub bootstrap: Option<Bootstrap>,
     /// The host that the CA set is copied from. `None`: this host creates it.
     pub of: Option<NodeName>,
 }
@@ -29,11 +30,11 @@ impl EndState for Authority {
     fn profile(&self) -> Profile<'_> {
         Profile {
             limit_s: 120,
-            change: match (&self.of, &self.founding) {
+            change: match (&self.of, &self.bootstrap) {
                 (Some(_), _) => Needed::None,
                 // New certificate authorities are only allowed for a bootstrap. At any other time they would cut a host off from its cluster.
-                (None, Some(founding)) => Needed::Exactly(Change::Found {
-                    nodes: founding.nodes.clone(),
+                (None, Some(bootstrap)) => Needed::Exactly(Change::Bootstrap {
+                    nodes: bootstrap.nodes.clone(),
                 }),
                 (None, None) => Needed::Never,
             },
@@ -46,7 +47,7 @@ impl EndState for Authority {
 
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
-        let founding = self.founding.as_ref();
+        let bootstrap = self.bootstrap.as_ref();
         let other = self.of.as_ref().map(|of| seen.host(of)).transpose()?;
         let pki = facts.pki.get()?;
         for file in &pki.missing {
@@ -64,17 +65,17 @@ impl EndState for Authority {
                 ),
             },
         }
-        if let Some(founding) = founding {
-            match facts.founding.get()? {
-                Some(seen) if seen.nodes == founding.nodes => {}
+        if let Some(bootstrap) = bootstrap {
+            match facts.bootstrap.get()? {
+                Some(seen) if seen.nodes == bootstrap.nodes => {}
                 Some(seen) => found.note(
                     "initial control-plane nodes",
-                    format_args!("{:?}", founding.nodes),
+                    format_args!("{:?}", bootstrap.nodes),
                     format_args!("{:?}", seen.nodes),
                 ),
                 None => found.note(
                     "initial control-plane nodes",
-                    format_args!("{:?}", founding.nodes),
+                    format_args!("{:?}", bootstrap.nodes),
                     "none noted",
                 ),
             }

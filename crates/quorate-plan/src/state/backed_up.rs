@@ -12,12 +12,13 @@ pub struct BackedUp {
     /// This host.
     pub node: Peer,
     /// Whether the host is a control-plane node.
-    pub master: bool,
+    #[serde(rename = "master")]
+    pub control_plane_node: bool,
 }
 
 impl EndState for BackedUp {
     fn sentence(&self) -> String {
-        match self.master {
+        match self.control_plane_node {
             true => "etcd snapshot and original settings are backed up and verified".to_owned(),
             false => "original settings are backed up".to_owned(),
         }
@@ -40,13 +41,13 @@ impl EndState for BackedUp {
 
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
-        let master = self.master;
+        let control_plane_node = self.control_plane_node;
         match facts.conversion()?.backup.get()? {
             None => found.note("backup of original settings", "present", "missing"),
-            Some(backup) if master && backup.snapshot.is_none() => {
+            Some(backup) if control_plane_node && backup.snapshot.is_none() => {
                 found.note("etcd snapshot", "present", "missing");
             }
-            Some(backup) if master && backup.objects.is_none() => {
+            Some(backup) if control_plane_node && backup.objects.is_none() => {
                 found.note(
                     "backup of the cluster's configuration",
                     "present",

@@ -3,14 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, observation::Founding};
+use crate::{NodeName, Observation, change::Change, observation::Bootstrap};
 
 /// The data of a failed bootstrap on this host is archived: etcd's data, certificates and keys. No process of the cluster runs. The host keeps its
 /// ownership marker, and its record of the bootstrap counts the restart.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BootstrapArchived {
     /// The bootstrap, with its restart counted.
-    pub founding: Founding,
+    #[serde(rename = "founding")]
+    pub bootstrap: Bootstrap,
 }
 
 impl EndState for BootstrapArchived {
@@ -29,8 +30,8 @@ impl EndState for BootstrapArchived {
         Profile {
             // An API server takes up to a minute to stop.
             limit_s: 180,
-            change: Needed::Exactly(Change::Found {
-                nodes: self.founding.nodes.clone(),
+            change: Needed::Exactly(Change::Bootstrap {
+                nodes: self.bootstrap.nodes.clone(),
             }),
             host: None,
             interruption: Interruption::None,
@@ -41,10 +42,10 @@ impl EndState for BootstrapArchived {
 
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
-        let founding = &self.founding;
-        match facts.founding.get()? {
-            Some(noted) if noted.nodes == founding.nodes => {
-                if noted.restarts < founding.restarts {
+        let bootstrap = &self.bootstrap;
+        match facts.bootstrap.get()? {
+            Some(noted) if noted.nodes == bootstrap.nodes => {
+                if noted.restarts < bootstrap.restarts {
                     found.note("bootstrap", "restarted", "failed");
                 }
             }

@@ -32,8 +32,8 @@ impl EndState for BootstrapFinished {
 
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
-        match facts.founding.get()? {
-            Some(founding) if founding.done => {}
+        match facts.bootstrap.get()? {
+            Some(bootstrap) if bootstrap.done => {}
             Some(_) => found.note("bootstrap", "finished", "in progress"),
             // A member that joined an existing cluster has no record of a bootstrap. A host that is no member yet may still become an initial member.
             None if facts.etcd_data.get()?.marker.is_some() || joined(facts)? => {}

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     NodeName, Observation,
     kubeadm::Peer,
-    observation::{HostFacts, KeptObjects},
+    observation::{HostFacts, OriginalObjects},
     seen::Missing,
 };
 
@@ -67,7 +67,7 @@ impl EndState for ConfigurationRestored {
     }
 }
 
-fn kept(facts: &HostFacts) -> Result<Option<&KeptObjects>, Missing> {
+fn kept(facts: &HostFacts) -> Result<Option<&OriginalObjects>, Missing> {
     let backup = facts.conversion()?.backup.get()?.as_ref();
     Ok(backup.and_then(|backup| backup.objects.as_ref()))
 }

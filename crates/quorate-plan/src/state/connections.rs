@@ -39,9 +39,9 @@ pub fn addresses_of(
     if let Ok(address) = via.host.parse::<IpAddr>() {
         return Ok([SocketAddr::new(address, via.port)].into());
     }
-    let sight = facts.endpoint.get()?.as_ref();
-    let sight = sight.ok_or_else(|| Missing::not_looked("the addresses of the endpoint's name"))?;
-    let addresses = sight.resolves.iter();
+    let view = facts.endpoint.get()?.as_ref();
+    let view = view.ok_or_else(|| Missing::not_looked("the addresses of the endpoint's name"))?;
+    let addresses = view.resolves.iter();
     Ok(addresses
         .map(|address| SocketAddr::new(*address, via.port))
         .collect())
@@ -124,9 +124,9 @@ pub fn to_leave<'a>(
 
 /// Whether the endpoint's name resolves to that address. If it does, a connection does not show whether the client uses the old address or the
 /// endpoint.
-pub(super) fn leads_to(facts: &HostFacts, to: &SocketAddr) -> bool {
-    let sight = facts.endpoint.get().ok().and_then(Option::as_ref);
-    sight.is_some_and(|sight| sight.resolves.contains(&to.ip()))
+pub(super) fn points_to(facts: &HostFacts, to: &SocketAddr) -> bool {
+    let view = facts.endpoint.get().ok().and_then(Option::as_ref);
+    view.is_some_and(|view| view.resolves.contains(&to.ip()))
 }
 
 /// Checks that the kubelet was restarted after its kubeconfig was changed.

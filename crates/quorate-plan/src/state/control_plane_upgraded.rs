@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
-    NodeName, Observation, kubeadm::Peer, observation::UpgradePart, rehearsal::FILES,
+    NodeName, Observation, dry_run::FILES, kubeadm::Peer, observation::UpgradePart,
     version::Version,
 };
 

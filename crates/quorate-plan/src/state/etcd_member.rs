@@ -11,7 +11,7 @@ use crate::{
     kubeadm::{ClusterSettings, Peer},
 };
 
-/// etcd's static pod manifest is in place. `founders` decides whether the member bootstraps a cluster or joins one.
+/// etcd's static pod manifest is in place. `initial_members` decides whether the member bootstraps a cluster or joins one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EtcdMember {
     /// The cluster.
@@ -20,12 +20,13 @@ pub struct EtcdMember {
     pub node: Peer,
     /// The initial members of a new cluster, for etcd's `--initial-cluster`. Empty: the member joins the existing cluster as the learner that was
     /// added for it.
-    pub founders: BTreeSet<Peer>,
+    #[serde(rename = "founders")]
+    pub initial_members: BTreeSet<Peer>,
 }
 
 impl EndState for EtcdMember {
     fn sentence(&self) -> String {
-        match self.founders.len() {
+        match self.initial_members.len() {
             0 => "etcd manifest: joins the existing members".to_owned(),
             count => format!("etcd manifest: bootstraps a cluster of {count}"),
         }
@@ -33,9 +34,10 @@ impl EndState for EtcdMember {
 
     fn details(&self) -> Vec<String> {
         let mut lines = vec![format!("peers reach it at {}", self.node.peer_url())];
-        let founders = self.founders.iter();
+        let initial_members = self.initial_members.iter();
         lines.extend(
-            founders.map(|peer| format!("initial cluster: {}={}", peer.name, peer.peer_url())),
+            initial_members
+                .map(|peer| format!("initial cluster: {}={}", peer.name, peer.peer_url())),
         );
         lines
     }
@@ -43,17 +45,23 @@ impl EndState for EtcdMember {
     fn profile(&self) -> Profile<'_> {
         Profile {
             // A joining member receives the whole database first. The host stops waiting earlier if it receives no data.
-            limit_s: match self.founders.is_empty() {
+            limit_s: match self.initial_members.is_empty() {
                 true => 9000,
                 false => 120,
             },
-            change: match self.founders.is_empty() {
+            change: match self.initial_members.is_empty() {
                 true => Needed::Exactly(Change::AddVoter {
                     node: self.node.name.clone(),
                 }),
-                false if self.founders.contains(&self.node) => Needed::Exactly(Change::Found {
-                    nodes: self.founders.iter().map(|peer| peer.name.clone()).collect(),
-                }),
+                false if self.initial_members.contains(&self.node) => {
+                    Needed::Exactly(Change::Bootstrap {
+                        nodes: self
+                            .initial_members
+                            .iter()
+                            .map(|peer| peer.name.clone())
+                            .collect(),
+                    })
+                }
                 false => Needed::Never,
             },
             host: Some(&self.node),
@@ -66,7 +74,7 @@ impl EndState for EtcdMember {
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
         let node = &self.node;
-        let founders = &self.founders;
+        let initial_members = &self.initial_members;
         let Some(manifest) = facts.manifests.get()?.get("etcd") else {
             found.note("etcd.yaml", "present", "missing");
             return Ok(());
@@ -76,14 +84,14 @@ impl EndState for EtcdMember {
             &node.name.as_str(),
             &manifest.flag("name").unwrap_or("none"),
         );
-        if founders.is_empty() {
+        if initial_members.is_empty() {
             found.equal(
                 "etcd's initial-cluster-state",
                 &"existing",
                 &manifest.flag("initial-cluster-state").unwrap_or("new"),
             );
         } else {
-            let wanted = initial_cluster(founders);
+            let wanted = initial_cluster(initial_members);
             found.equal(
                 "etcd's initial-cluster",
                 &wanted.as_str(),
@@ -95,8 +103,8 @@ impl EndState for EtcdMember {
 }
 
 /// The value of `--initial-cluster` for these initial members.
-pub fn initial_cluster(founders: &BTreeSet<Peer>) -> String {
-    let members: Vec<String> = founders
+pub fn initial_cluster(initial_members: &BTreeSet<Peer>) -> String {
+    let members: Vec<String> = initial_members
         .iter()
         .map(|peer| format!("{}={}", peer.name, peer.peer_url()))
         .collect();

@@ -20,12 +20,13 @@ pub struct Kubeconfigs {
     /// The old servers, which the kubeconfigs must no longer contain.
     pub old: BTreeSet<String>,
     /// Whether the host is a control-plane node. If so, its own components keep using the API server on the same node.
-    pub master: bool,
+    #[serde(rename = "master")]
+    pub control_plane_node: bool,
 }
 
 impl EndState for Kubeconfigs {
     fn sentence(&self) -> String {
-        match self.master {
+        match self.control_plane_node {
             true => format!(
                 "administrators' kubeconfigs here point to {}",
                 self.endpoint
@@ -47,7 +48,7 @@ impl EndState for Kubeconfigs {
             limit_s: 180,
             change: Needed::None,
             host: Some(&self.node),
-            interruption: match self.master {
+            interruption: match self.control_plane_node {
                 true => Interruption::None,
                 false => Interruption::Kubelet,
             },
@@ -61,14 +62,14 @@ impl EndState for Kubeconfigs {
         let node = &self.node;
         let endpoint = &self.endpoint;
         let old = &self.old;
-        let master = self.master;
-        let own = master.then_some(node);
+        let control_plane_node = self.control_plane_node;
+        let own = control_plane_node.then_some(node);
         for (path, servers) in facts.conversion()?.kubeconfigs.get()? {
             for server in connections::to_leave(path, servers, old, own) {
                 found.note(path, format_args!("https://{endpoint}"), server);
             }
         }
-        if master {
+        if control_plane_node {
             return Ok(());
         }
         let own = facts.conversion()?;

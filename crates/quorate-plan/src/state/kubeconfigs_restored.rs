@@ -13,7 +13,8 @@ pub struct KubeconfigsRestored {
     /// This host.
     pub node: Peer,
     /// Whether the host is a control-plane node.
-    pub master: bool,
+    #[serde(rename = "master")]
+    pub control_plane_node: bool,
 }
 
 impl EndState for KubeconfigsRestored {
@@ -30,7 +31,7 @@ impl EndState for KubeconfigsRestored {
             limit_s: 180,
             change: Needed::None,
             host: Some(&self.node),
-            interruption: match self.master {
+            interruption: match self.control_plane_node {
                 true => Interruption::None,
                 false => Interruption::Kubelet,
             },
@@ -42,7 +43,7 @@ impl EndState for KubeconfigsRestored {
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
         let node = &self.node;
-        let master = self.master;
+        let control_plane_node = self.control_plane_node;
         let own = facts.conversion()?;
         let Some(backup) = own.backup.get()? else {
             return Ok(());
@@ -56,7 +57,7 @@ impl EndState for KubeconfigsRestored {
                 found.note(path, connections::list(servers), connections::list(now));
             }
         }
-        if master {
+        if control_plane_node {
             return Ok(());
         }
         // A kubelet that was not restarted keeps its connection to the endpoint. It loses the API when the next step removes the endpoint's names
@@ -70,7 +71,7 @@ impl EndState for KubeconfigsRestored {
         if let Some(way) = &way
             && connections::addresses_of(way, facts)?
                 .iter()
-                .any(|to| connections::leads_to(facts, to))
+                .any(|to| connections::points_to(facts, to))
         {
             connections::kubelet_restarted(found, own)?;
         }

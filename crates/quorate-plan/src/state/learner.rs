@@ -9,23 +9,27 @@ use crate::{NodeName, Observation, change::Change, kubeadm::Peer, quorum::Quorum
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Learner {
     /// The host that joins.
-    pub joiner: Peer,
+    #[serde(rename = "joiner")]
+    pub joining_node: Peer,
 }
 
 impl EndState for Learner {
     fn sentence(&self) -> String {
-        format!("etcd has a learner for {}", self.joiner.name)
+        format!("etcd has a learner for {}", self.joining_node.name)
     }
 
     fn details(&self) -> Vec<String> {
-        vec![format!("peers reach it at {}", self.joiner.peer_url())]
+        vec![format!(
+            "peers reach it at {}",
+            self.joining_node.peer_url()
+        )]
     }
 
     fn profile(&self) -> Profile<'_> {
         Profile {
             limit_s: 60,
             change: Needed::Exactly(Change::AddVoter {
-                node: self.joiner.name.clone(),
+                node: self.joining_node.name.clone(),
             }),
             host: None,
             interruption: Interruption::Moment,
@@ -35,11 +39,11 @@ impl EndState for Learner {
     }
 
     fn differences(&self, found: &mut Differences, _on: &NodeName, seen: &Observation) -> Checked {
-        let joiner = &self.joiner;
+        let joining_node = &self.joining_node;
         match Quorum::of(seen)? {
             None => found.note("etcd", "running", "nowhere"),
-            Some(quorum) if quorum.by_peer_url(&joiner.peer_url()).is_some() => {}
-            Some(_) => found.note("member list", joiner.peer_url(), "not in it"),
+            Some(quorum) if quorum.by_peer_url(&joining_node.peer_url()).is_some() => {}
+            Some(_) => found.note("member list", joining_node.peer_url(), "not in it"),
         }
         Ok(())
     }

@@ -41,12 +41,12 @@ impl EndState for ManifestsRendered {
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
         let settings = &self.settings;
-        match facts.rehearsed.get()? {
+        match facts.rendered.get()? {
             None => found.note("manifests for comparison", "present", "missing"),
-            Some(rehearsal) => found.equal(
+            Some(dry_run) => found.equal(
                 "settings of the manifests for comparison",
                 &settings.digest(),
-                &rehearsal.settings,
+                &dry_run.settings,
             ),
         }
         Ok(())

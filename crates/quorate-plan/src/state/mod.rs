@@ -169,7 +169,7 @@ impl Needed {
                     Change::RemoveMember { id, .. } => id == member,
                     // The permit is for this host, and each host refuses what is for another member than its own.
                     Change::Interrupt { .. } => true,
-                    Change::Found { .. } | Change::AddVoter { .. } | Change::Restore { .. } => {
+                    Change::Bootstrap { .. } | Change::AddVoter { .. } | Change::Restore { .. } => {
                         false
                     }
                 }

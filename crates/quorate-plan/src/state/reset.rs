@@ -65,7 +65,7 @@ impl EndState for Reset {
         if pki.authority.is_some() || !pki.certificates.is_empty() {
             found.note("certificates and keys", "archived", "in place");
         }
-        if facts.founding.get()?.is_some() {
+        if facts.bootstrap.get()?.is_some() {
             found.note("bootstrap", "none recorded", "recorded");
         }
         shared_address_removed::still_shares(found, facts)?;

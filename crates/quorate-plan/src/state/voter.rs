@@ -9,12 +9,13 @@ use crate::{NodeName, Observation, change::Change, kubeadm::Peer, quorum::Quorum
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Voter {
     /// The host that joins.
-    pub joiner: Peer,
+    #[serde(rename = "joiner")]
+    pub joining_node: Peer,
 }
 
 impl EndState for Voter {
     fn sentence(&self) -> String {
-        format!("{} is a voter", self.joiner.name)
+        format!("{} is a voter", self.joining_node.name)
     }
 
     fn details(&self) -> Vec<String> {
@@ -25,7 +26,7 @@ impl EndState for Voter {
         Profile {
             limit_s: 240,
             change: Needed::Exactly(Change::AddVoter {
-                node: self.joiner.name.clone(),
+                node: self.joining_node.name.clone(),
             }),
             host: None,
             interruption: Interruption::Moment,
@@ -35,16 +36,16 @@ impl EndState for Voter {
     }
 
     fn differences(&self, found: &mut Differences, _on: &NodeName, seen: &Observation) -> Checked {
-        let joiner = &self.joiner;
+        let joining_node = &self.joining_node;
         match Quorum::of(seen)? {
             None => found.note("etcd", "running", "nowhere"),
-            Some(quorum) => match quorum.by_peer_url(&joiner.peer_url()) {
+            Some(quorum) => match quorum.by_peer_url(&joining_node.peer_url()) {
                 Some((_, member)) if !member.learner && member.started() => {}
                 Some((id, member)) if member.learner => {
                     found.note(format_args!("member {id}"), "voter", "learner")
                 }
                 Some((id, _)) => found.note(format_args!("member {id}"), "started", "not started"),
-                None => found.note("member list", joiner.peer_url(), "not in it"),
+                None => found.note("member list", joining_node.peer_url(), "not in it"),
             },
         }
         Ok(())

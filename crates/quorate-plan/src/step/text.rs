@@ -12,8 +12,8 @@ impl fmt::Display for Reason {
             Self::Asked => "you asked for it",
             Self::Expires => "its certificates expire soon, or components still use the old ones",
             Self::Outdated => "the components in the cluster file have changed",
-            Self::Founds => "this host bootstraps the cluster",
-            Self::FoundsAgain => {
+            Self::Bootstraps => "this host bootstraps the cluster",
+            Self::BootstrapsAgain => {
                 "too many hosts lost their data during the bootstrap: the cluster has served nothing yet, so the bootstrap is repeated, once"
             }
             Self::Joins => "this host joins the control plane",

@@ -27,8 +27,8 @@ use quorate_plan::{
     MemberId, Missing, NodeName, Observation, Seen,
     kubeadm::Peer,
     observation::{
-        ApiView, Certificate, Cgroup, Components, EtcdView, HostFacts, HostMark, HostReport,
-        Machine, Manifest, Member, Pki, Readyz, Rehearsal, Sightings,
+        ApiView, Certificate, Cgroup, Components, DryRun, EtcdView, HostFacts, HostMark,
+        HostReport, Machine, Manifest, Member, Pki, Readyz, Sightings,
     },
 };
 
@@ -57,7 +57,7 @@ pub fn peer(name: &str) -> Peer {
 }
 
 /// A host that runs and only has rendered manifests for the comparison.
-pub fn blank(name: &str) -> HostFacts {
+pub fn empty(name: &str) -> HostFacts {
     HostFacts {
         machine: Seen::now(Machine {
             machine_id: format!("id-{name}"),
@@ -79,12 +79,12 @@ pub fn blank(name: &str) -> HostFacts {
             addresses: [address(name)].into(),
             binary: "b1".into(),
         }),
-        rehearsed: Seen::now(Some(Rehearsal {
+        rendered: Seen::now(Some(DryRun {
             settings: "s1".into(),
             manifests: BTreeMap::from([("etcd".to_owned(), manifest())]),
             kubelet: None,
         })),
-        ..HostFacts::blank(&node(name))
+        ..HostFacts::empty(&node(name))
     }
 }
 
@@ -113,12 +113,12 @@ fn ready(name: &str) -> HostFacts {
             )]),
             ..Pki::default()
         }),
-        ..blank(name)
+        ..empty(name)
     }
 }
 
 fn report(name: &str, etcd: Option<EtcdView>) -> HostReport {
-    let mut facts = blank(name);
+    let mut facts = empty(name);
     let api = etcd.as_ref().map(|etcd| ready_api(etcd.linearizable));
     if etcd.is_some() {
         facts.manifests = Seen::now(BTreeMap::from([("etcd".to_owned(), manifest())]));

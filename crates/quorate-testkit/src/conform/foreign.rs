@@ -1,10 +1,10 @@
-//! Reconstructs an existing cluster, which Quorate did not create, from the plan that converts it. Start at [`founded_by_its_owner`].
+//! Reconstructs an existing cluster, which Quorate did not create, from the plan that converts it. Start at [`bootstrapped_by_its_owner`].
 
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
     Ensure, Goal, HostState, Intent, NodeName, Place, Plan, Spec, adopted::Adopted,
-    intent::Landmark, kubeadm::ClusterSettings, refusal::RefusalCode, spec::BalancerSpec, state,
+    intent::Checkpoint, kubeadm::ClusterSettings, refusal::RefusalCode, spec::BalancerSpec, state,
 };
 
 use super::imagine::{grow, planned, settings};
@@ -51,7 +51,10 @@ fn original(intent: &Intent, approved: &Plan) -> NodeName {
         .find_map(|step| match (&step.ensure, &step.on) {
             (
                 Ensure::Host(
-                    HostState::BackedUp(state::BackedUp { master: true, .. })
+                    HostState::BackedUp(state::BackedUp {
+                        control_plane_node: true,
+                        ..
+                    })
                     | HostState::BackupOffHost(_)
                     | HostState::ServingCertificate(_)
                     | HostState::Configuration(_),
@@ -75,12 +78,12 @@ fn asked(approved: &Plan, node: &NodeName) -> bool {
 ///
 /// # Errors
 /// If no plan converts such a cluster.
-pub(super) fn founded_by_its_owner(
+pub(super) fn bootstrapped_by_its_owner(
     world: &mut World,
     intent: &Intent,
     approved: &Plan,
 ) -> Result<(), String> {
-    world.somebody_elses();
+    world.existing_cluster();
     // Before the conversion, the cluster file's name for the API resolved nowhere.
     world.resolves.clear();
     world.know(&intent.spec);
@@ -118,7 +121,7 @@ pub(super) fn founded_by_its_owner(
     // The certificate also has names that neither the cluster file nor the configuration explains.
     let whole = Intent {
         goal: Goal::Convert {
-            pause_after: Some(Landmark::Certificate),
+            pause_after: Some(Checkpoint::Certificate),
         },
         ..intent.clone()
     };
@@ -184,7 +187,7 @@ pub(super) fn stay_away(world: &mut World, approved: &Plan) {
             && let Some(now) = &mut world.machine_mut(node).disk.foreign.old_address
         {
             now.over = Duration::from_secs(rule.remember_s);
-            now.callers.clear();
+            now.connected_clients.clear();
         }
     }
 }

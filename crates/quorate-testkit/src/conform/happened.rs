@@ -13,7 +13,7 @@ pub enum Happened {
     /// A machine lost all its connections, to the other machines and to the operator. It kept running.
     CutOff(NodeName),
     /// All machines are connected again.
-    Mended,
+    Healed,
     /// An operator changed the cluster manually, with tools that write no journal. Its state is unknown from then on.
     ByHand,
     /// All machines were destroyed, and later others with the same names were created. The next run starts from nothing.
@@ -38,10 +38,10 @@ impl Happened {
                 each(&mut left.worlds, |world| world.lose_disk(node));
             }
             Self::CutOff(node) => each(&mut left.worlds, |world| world.cut(node)),
-            Self::Mended => each(&mut left.worlds, |world| {
+            Self::Healed => each(&mut left.worlds, |world| {
                 let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();
                 for node in &nodes {
-                    world.mend(node);
+                    world.heal(node);
                 }
             }),
             Self::ByHand => left.worlds.clear(),

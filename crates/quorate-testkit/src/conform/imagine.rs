@@ -24,18 +24,18 @@ use crate::{
 const BEFORE: Fence = Fence(1);
 
 /// Longer than any peer needs to notice that a host is dead.
-const WITNESSES_MS: u64 = 60_000;
+const SILENCE_MS: u64 = 60_000;
 
 /// Constructs a world in which the planner returns this plan: everything is satisfied except the steps of the plan.
 ///
 /// # Errors
 /// If no such world can be constructed: then the real cluster differed in more than the plan shows.
 pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
-    let founds = approved.steps().any(|step| {
+    let bootstraps = approved.steps().any(|step| {
         matches!(
             &step.ensure,
             Ensure::Host(HostState::Authority(state::Authority {
-                founding: Some(_),
+                bootstrap: Some(_),
                 ..
             }))
         )
@@ -44,17 +44,17 @@ pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
     let mut spec = intent.spec.clone();
     if converts {
         spec = foreign::owners_file(intent, approved);
-    } else if !founds {
+    } else if !bootstraps {
         keep_what_was_there(&mut spec, intent, approved);
     }
     let mut world = World::new(&spec);
     let kind = kind(approved);
     be_like(&mut world, kind);
-    if !founds {
+    if !bootstraps {
         let mut earlier = Intent {
             spec,
             goal: quorate_plan::Goal::Converge,
-            retired: Default::default(),
+            removed_from_spec: Default::default(),
             ..intent.clone()
         };
         // Another tool has installed the components.
@@ -68,7 +68,7 @@ pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
         }
     }
     if converts {
-        foreign::founded_by_its_owner(&mut world, intent, approved)?;
+        foreign::bootstrapped_by_its_owner(&mut world, intent, approved)?;
     }
     know_all(&mut world, intent);
     name_members(&mut world, approved);
@@ -246,7 +246,7 @@ fn let_die(world: &mut World, approved: &Plan) {
                 world.power_off(&node);
             }
             world.settle();
-            world.now_ms += WITNESSES_MS;
+            world.now_ms += SILENCE_MS;
         }
     }
 }
@@ -330,7 +330,7 @@ fn bring_keepalived(world: &mut World, node: &NodeName) {
 /// Adds the machines of the cluster file, and those that were removed from it.
 fn know_all(world: &mut World, intent: &Intent) {
     let mut spec = intent.spec.clone();
-    spec.control_plane.extend(intent.retired.clone());
+    spec.control_plane.extend(intent.removed_from_spec.clone());
     world.know(&spec);
 }
 
@@ -340,10 +340,10 @@ fn keep_what_was_there(spec: &mut Spec, intent: &Intent, approved: &Plan) {
     for step in approved.steps() {
         match &step.ensure {
             Ensure::Host(
-                HostState::Learner(state::Learner { joiner })
-                | HostState::Voter(state::Voter { joiner }),
+                HostState::Learner(state::Learner { joining_node })
+                | HostState::Voter(state::Voter { joining_node }),
             ) => {
-                comes.insert(joiner.name.clone());
+                comes.insert(joining_node.name.clone());
             }
             Ensure::Host(HostState::Worker(state::Worker { node, .. })) => {
                 comes.insert(node.name.clone());
@@ -357,7 +357,7 @@ fn keep_what_was_there(spec: &mut Spec, intent: &Intent, approved: &Plan) {
         .steps()
         .any(|step| matches!(step.ensure, Ensure::Host(HostState::MemberRemoved(_))));
     if goes {
-        for (node, machine) in &intent.retired {
+        for (node, machine) in &intent.removed_from_spec {
             spec.control_plane.insert(node.clone(), machine.clone());
         }
     }

@@ -55,14 +55,14 @@ pub struct Left {
 
 /// The first event that the model does not allow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Departed {
+pub struct Diverged {
     /// The number of the event, from 1.
     pub event: usize,
     /// What is wrong with it.
     pub what: String,
 }
 
-impl std::fmt::Display for Departed {
+impl std::fmt::Display for Diverged {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "event {}: {}", self.event, self.what)
     }
@@ -73,15 +73,15 @@ impl std::fmt::Display for Departed {
 ///
 /// # Errors
 /// The first event that no world explains.
-pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Departed> {
+pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Diverged> {
     let Some(Event::Started { intent, plan, .. }) = events.first() else {
-        return Err(Departed {
+        return Err(Diverged {
             event: 1,
             what: "expected the beginning of a run".into(),
         });
     };
     let start = if before.worlds.is_empty() {
-        vec![imagine(intent, plan).map_err(|what| Departed { event: 1, what })?]
+        vec![imagine(intent, plan).map_err(|what| Diverged { event: 1, what })?]
     } else {
         before.worlds.clone()
     };
@@ -94,7 +94,7 @@ pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Departed> {
         }
     }
     if begins.is_empty() {
-        return Err(Departed {
+        return Err(Diverged {
             event: 1,
             what: format!(
                 "in no world that is known of was this planned:\n{}\nbut, in the first of them:\n{}",
@@ -107,8 +107,8 @@ pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Departed> {
     for world in begins {
         match Way::new(intent, plan, world, &before.in_hand).walk(events) {
             Ok(followed) => return Ok(followed),
-            Err(departed) => {
-                first.get_or_insert(departed);
+            Err(diverged) => {
+                first.get_or_insert(diverged);
             }
         }
     }
@@ -149,29 +149,29 @@ impl<'a> Way<'a> {
         }
     }
 
-    fn walk(mut self, events: &[Event]) -> Result<Followed, Departed> {
+    fn walk(mut self, events: &[Event]) -> Result<Followed, Diverged> {
         let mut verdict = None;
         for (number, event) in (1..).zip(events) {
-            let departed = |what| Departed {
+            let diverged = |what| Diverged {
                 event: number,
                 what,
             };
             if verdict.is_some() {
-                return Err(departed("something is told after the end".into()));
+                return Err(diverged("something is told after the end".into()));
             }
             match event {
                 Event::Started { .. } if number == 1 => {}
-                Event::Started { .. } => return Err(departed("a second beginning".into())),
-                Event::Fenced { fence } => self.fenced(*fence).map_err(departed)?,
+                Event::Started { .. } => return Err(diverged("a second beginning".into())),
+                Event::Fenced { fence } => self.fenced(*fence).map_err(diverged)?,
                 Event::StageStarted {
                     number,
                     title,
                     change,
                 } => self
                     .stage_started(*number, title, change.as_ref())
-                    .map_err(departed)?,
-                Event::StepStarted { step } => self.step_started(step).map_err(departed)?,
-                Event::StepStands { step, .. } => self.step_stands(step).map_err(departed)?,
+                    .map_err(diverged)?,
+                Event::StepStarted { step } => self.step_started(step).map_err(diverged)?,
+                Event::StepSatisfied { step, .. } => self.step_satisfied(step).map_err(diverged)?,
                 Event::StepProgress { .. }
                 | Event::Waiting { .. }
                 | Event::Noted { .. }
@@ -180,7 +180,7 @@ impl<'a> Way<'a> {
                 }
                 Event::StepFailed { step, .. } => {
                     if !self.in_flight.contains(step) {
-                        return Err(departed(format!(
+                        return Err(diverged(format!(
                             "`{}` failed and was not begun",
                             render::step(step)
                         )));
@@ -188,11 +188,11 @@ impl<'a> Way<'a> {
                 }
                 Event::Refused { .. } => {}
                 Event::Ended { verdict: ended } => {
-                    self.ended(ended).map_err(departed)?;
+                    self.ended(ended).map_err(diverged)?;
                     verdict = Some(ended.clone());
                 }
             }
-            self.converges().map_err(departed)?;
+            self.converges().map_err(diverged)?;
             self.prefixes += 1;
         }
         // A host may still be executing a step of an earlier run, and complete it now or later, unless the run is done.
@@ -417,7 +417,7 @@ impl<'a> Way<'a> {
         }
     }
 
-    fn step_stands(&mut self, step: &Step) -> Result<(), String> {
+    fn step_satisfied(&mut self, step: &Step) -> Result<(), String> {
         let name = render::step(step);
         let begun = self.in_flight.iter().position(|begun| begun == step);
         if let (None, Ensure::Host(HostState::LeaderMoved(state::LeaderMoved { member, .. }))) =
@@ -461,7 +461,7 @@ impl<'a> Way<'a> {
             Verdict::More
             | Verdict::Refused { .. }
             | Verdict::Failed { .. }
-            | Verdict::Unseen { .. }
+            | Verdict::Unknown { .. }
             | Verdict::Stopped { .. } => Ok(()),
         }
     }

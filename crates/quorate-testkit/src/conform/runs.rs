@@ -5,7 +5,7 @@ use std::{fmt, path::Path};
 use quorate_exec::{Journal, journal::JournalError};
 use quorate_plan::{Event, Goal, Step};
 
-use super::{Dated, Departed, Followed, Left, follow, imagine, together};
+use super::{Dated, Diverged, Followed, Left, follow, imagine, together};
 use crate::render;
 
 /// The result for the journal of one run.
@@ -27,7 +27,7 @@ pub enum Found {
     /// The model allows the journal, from a world that the earlier runs may have left.
     GoesOn(Followed),
     /// The model allows the journal, from a constructed world in which the planner returns its plan. No journal records what happened before.
-    Anew {
+    Reconstructed {
         /// The result of the check.
         followed: Followed,
         /// The plan that the planner returns in the world that the earlier runs left. `None`: that world is unknown.
@@ -36,7 +36,7 @@ pub enum Found {
     /// No world is known in which the planner returns this plan. Something happened to the machines that the plan does not show.
     Unexplained(String),
     /// The model does not allow the journal.
-    Departed(Departed),
+    Diverged(Diverged),
 }
 
 impl fmt::Display for Told {
@@ -47,9 +47,11 @@ impl fmt::Display for Told {
             Found::Unexplained(why) => {
                 return write!(f, "{}: not followed, from no known world: {why}", self.run);
             }
-            Found::Departed(departed) => return write!(f, "{}: {departed}", self.run),
+            Found::Diverged(diverged) => return write!(f, "{}: {diverged}", self.run),
             Found::GoesOn(followed) => (followed, "where the runs before it ended", &None),
-            Found::Anew { followed, instead } => (followed, "in a world of its own", instead),
+            Found::Reconstructed { followed, instead } => {
+                (followed, "in a world of its own", instead)
+            }
         };
         let end = followed
             .verdict
@@ -125,23 +127,23 @@ fn one(events: &[Event], before: &Left) -> (Found, Option<Left>) {
     let unknown = || {
         Some(Left {
             worlds: Vec::new(),
-            in_hand: together(&before.in_hand, &not_seen_to_stand(events)),
+            in_hand: together(&before.in_hand, &not_seen_satisfied(events)),
         })
     };
     // The plan for a known world explains more than the error from a constructed one.
     let unexplained = |imagined: String| {
         let known = (!before.worlds.is_empty()).then(|| follow(events, before).err());
-        let why = known.flatten().map_or(imagined, |departed| departed.what);
+        let why = known.flatten().map_or(imagined, |diverged| diverged.what);
         (Found::Unexplained(why), unknown())
     };
     if !known && let Err(why) = imagine::imagine(intent, plan) {
         return unexplained(why);
     }
-    let anew = Left {
+    let reconstructed = Left {
         worlds: Vec::new(),
         in_hand: before.in_hand.clone(),
     };
-    match follow(events, if known { before } else { &anew }) {
+    match follow(events, if known { before } else { &reconstructed }) {
         Ok(followed) => {
             // Another run may have been in progress at the same time, and changed the world in which this one was planned.
             let nothing = followed.effects == 0 && !before.worlds.is_empty();
@@ -149,22 +151,22 @@ fn one(events: &[Event], before: &Left) -> (Found, Option<Left>) {
             let found = if known {
                 Found::GoesOn(followed)
             } else {
-                Found::Anew { followed, instead }
+                Found::Reconstructed { followed, instead }
             };
             (found, left)
         }
-        Err(departed) if departed.event == 1 => unexplained(departed.what),
-        Err(departed) => (Found::Departed(departed), unknown()),
+        Err(diverged) if diverged.event == 1 => unexplained(diverged.what),
+        Err(diverged) => (Found::Diverged(diverged), unknown()),
     }
 }
 
 /// Steps that were started and never reported as satisfied.
-fn not_seen_to_stand(events: &[Event]) -> Vec<Step> {
+fn not_seen_satisfied(events: &[Event]) -> Vec<Step> {
     let mut begun: Vec<Step> = Vec::new();
     for event in events {
         match event {
             Event::StepStarted { step } if !begun.contains(step) => begun.push(Step::clone(step)),
-            Event::StepStands { step, .. } => begun.retain(|other| *other != **step),
+            Event::StepSatisfied { step, .. } => begun.retain(|other| *other != **step),
             _ => {}
         }
     }

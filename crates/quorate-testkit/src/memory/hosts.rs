@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use quorate_exec::{HostError, Hosts, Infra, InfraError, Ticket, World as Seams};
+use quorate_exec::{Environment, HostError, Hosts, Infra, InfraError, Ticket};
 use quorate_plan::{
-    Claim, Fence, Handover, HostState, InfraState, Missing, NodeName, Operator, Request, Sealed,
-    Seen,
+    Claim, Fence, HostState, InfraState, Missing, NodeName, Operator, Request, Sealed,
+    SecretTransfer, Seen,
     admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Power, Target},
     wire::Outcome,
@@ -63,7 +63,7 @@ pub(super) fn operator(
     shared: Shared,
     operator: Operator,
     script: Script,
-) -> (Seams<MemoryHosts, MemoryInfra>, OperatorHandle) {
+) -> (Environment<MemoryHosts, MemoryInfra>, OperatorHandle) {
     let process = Rc::new(Process {
         shared,
         claims_as: RefCell::new(operator.clone()),
@@ -82,8 +82,8 @@ pub(super) fn operator(
 
 impl OperatorHandle {
     /// New connections of this process.
-    pub fn seams(&self) -> Seams<MemoryHosts, MemoryInfra> {
-        Seams::of(
+    pub fn seams(&self) -> Environment<MemoryHosts, MemoryInfra> {
+        Environment::of(
             self.0.operator.clone(),
             MemoryHosts(self.0.clone()),
             MemoryInfra(self.0.clone()),
@@ -390,7 +390,7 @@ impl Hosts for MemoryHosts {
     async fn seal(
         &self,
         fence: Fence,
-        what: &Handover,
+        what: &SecretTransfer,
         to: &Recipient,
     ) -> Result<Sealed, HostError> {
         self.0

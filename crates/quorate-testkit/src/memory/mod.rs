@@ -9,7 +9,7 @@ pub mod script;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use quorate_exec::World as Seams;
+use quorate_exec::Environment;
 use quorate_plan::{
     Ensure, Fence, HostState, NodeName, Operator, Request,
     guard::EVIDENCE_AGE_MAX,
@@ -30,7 +30,7 @@ use crate::{
     },
 };
 
-/// The time between two calls of [`World::tick`].
+/// The time between two calls of [`Environment::tick`].
 pub const TICK: Duration = Duration::from_millis(500);
 
 /// A world that several operators share, with the tasks of its hosts and its pending faults.
@@ -94,7 +94,7 @@ enum Due {
     PowerOn(NodeName),
     Rejoin(NodeName),
     Thaw(NodeName),
-    Mend(NodeName),
+    Heal(NodeName),
 }
 
 impl Shared {
@@ -127,7 +127,7 @@ impl Shared {
         &self,
         operator: Operator,
         script: Script,
-    ) -> (Seams<MemoryHosts, MemoryInfra>, OperatorHandle) {
+    ) -> (Environment<MemoryHosts, MemoryInfra>, OperatorHandle) {
         hosts::operator(self.clone(), operator, script)
     }
 
@@ -148,7 +148,7 @@ impl Shared {
         let mut inner = self.now();
         inner.at_rest = false;
         inner.world.cut(node);
-        inner.later(time, Due::Mend(node.clone()));
+        inner.later(time, Due::Heal(node.clone()));
     }
 
     /// Waits until all temporary faults have ended, hosts have completed their tasks, and the world is at rest.
@@ -223,7 +223,7 @@ impl Inner {
                 Due::PowerOn(node) => self.world.power_on(&node),
                 Due::Rejoin(node) => self.world.machine_mut(&node).isolated = false,
                 Due::Thaw(node) => self.world.thaw(&node),
-                Due::Mend(node) => self.world.mend(&node),
+                Due::Heal(node) => self.world.heal(&node),
             }
         }
     }
@@ -285,7 +285,7 @@ impl Inner {
         }
         let quorum_before = has_quorum(&self.world);
         let before = matches!(accepted.ensure(), HostState::Backend(_)).then(|| self.world.clone());
-        let end = self.world.carry_out(node, accepted);
+        let end = self.world.execute(node, accepted);
         // Only a restore stops the cluster on purpose.
         let restores = matches!(accepted.ensure(), HostState::RestoreStopped(_));
         if quorum_before && !restores && !has_quorum(&self.world) {

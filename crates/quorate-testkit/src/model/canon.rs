@@ -79,12 +79,12 @@ pub(super) fn canonical(world: &mut World) {
         }
     }
     for machine in world.machines.values_mut() {
-        let aside = machine.disk.aside.iter().any(|disk| disk.index != 0);
-        if machine.boots != 1 || machine.memory.recipients != 0 || aside {
+        let archived = machine.disk.archived.iter().any(|disk| disk.index != 0);
+        if machine.boots != 1 || machine.memory.recipients != 0 || archived {
             let machine = Arc::make_mut(machine);
             machine.boots = 1;
             machine.memory.recipients = 0;
-            for disk in &mut machine.disk.aside {
+            for disk in &mut machine.disk.archived {
                 disk.index = 0;
             }
         }

@@ -12,7 +12,7 @@ use std::{
 
 use quorate_exec::{HostError, Hosts as Seam, Ticket, fence};
 use quorate_plan::{
-    Claim, Fence, Handover, HostState, NodeName, Request, Sealed, Seen,
+    Claim, Fence, HostState, NodeName, Request, Sealed, SecretTransfer, Seen,
     admit::Recipient,
     observation::{Fencing, HostReport},
     refusal::{Refusal, RefusalCode},
@@ -20,7 +20,7 @@ use quorate_plan::{
 };
 
 use super::{
-    engine::{Deed, Outcome, Sight},
+    engine::{Deed, Outcome, View},
     operator::identity,
     rules::Rules,
     state::{Hosts, Op, Phase, State},
@@ -68,7 +68,7 @@ impl Rules {
                 own.phase = Phase::Looking;
                 own.fence = fence;
                 own.acknowledged = acknowledged;
-                own.sight = Sight::default();
+                own.view = View::default();
             }
             Claiming::Failed {
                 fence,
@@ -98,7 +98,7 @@ impl Rules {
     }
 
     fn ask_again(&self, own: &Op, op: usize) -> Claiming {
-        let seen = self.engine.observation(&own.sight);
+        let seen = self.engine.observation(&own.view);
         let gates = Gates {
             rules: self,
             phase: own.phase,
@@ -216,7 +216,7 @@ impl Seam for Gates<'_> {
     async fn seal(
         &self,
         _fence: Fence,
-        _what: &Handover,
+        _what: &SecretTransfer,
         _to: &Recipient,
     ) -> Result<Sealed, HostError> {
         unreachable!("a fence is taken before anything is handed over")

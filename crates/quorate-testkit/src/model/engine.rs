@@ -16,7 +16,7 @@ use quorate_plan::{
 };
 
 pub use decide::Decisions;
-pub(super) use decide::{Answer, Asked, Carried, Judged, Planned, Task, Turn};
+pub(super) use decide::{Answer, Asked, Judged, Planned, Task, TaskProgress, Turn};
 pub(super) use deeds::{Deed, Outcome};
 
 use super::{
@@ -38,7 +38,7 @@ pub const HOSTS_MAX: usize = 7;
 
 /// An observation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Sight {
+pub struct View {
     /// The number of each host's report. 0: not observed.
     pub reports: [u32; HOSTS_MAX],
     /// Hosts that did not respond to several observations, over some time.
@@ -85,16 +85,16 @@ pub struct Engine {
     deeds: Memo<(u32, Deed), (u32, Outcome)>,
     ticks: Memo<u32, u32>,
     looks: Memo<u32, Look>,
-    planned: Memo<(u8, Sight), Arc<Planned>>,
-    judged: Memo<(u8, u32, Sight), Judged>,
-    standing: Memo<(u32, Sight), bool>,
+    planned: Memo<(u8, View), Arc<Planned>>,
+    judged: Memo<(u8, u32, View), Judged>,
+    satisfied: Memo<(u32, View), bool>,
     lanes: Memo<u32, Arc<Lanes>>,
     tasks: RwLock<Vec<Arc<Task>>>,
     task_numbers: Memo<(u32, u32, bool), u32>,
-    answers: Memo<(Sight, u8, u32, u32, u64, u32), Answer>,
+    answers: Memo<(View, u8, u32, u32, u64, u32), Answer>,
     effects: Memo<(u32, u32, u32), Effect>,
-    claims: Memo<(u8, u8, u8, u32, Sight, Phase), Claiming>,
-    carried: Memo<(u32, u8, u32), (u32, Carried)>,
+    claims: Memo<(u8, u8, u8, u32, View, Phase), Claiming>,
+    advanced: Memo<(u32, u8, u32), (u32, TaskProgress)>,
     violations: Memo<u32, bool>,
     quorums: Memo<u32, bool>,
 }
@@ -125,14 +125,14 @@ impl Engine {
             looks: Memo::default(),
             planned: Memo::default(),
             judged: Memo::default(),
-            standing: Memo::default(),
+            satisfied: Memo::default(),
             lanes: Memo::default(),
             tasks: RwLock::default(),
             task_numbers: Memo::default(),
             answers: Memo::default(),
             effects: Memo::default(),
             claims: Memo::default(),
-            carried: Memo::default(),
+            advanced: Memo::default(),
             violations: Memo::default(),
             quorums: Memo::default(),
         }
@@ -233,18 +233,18 @@ impl Engine {
     }
 
     /// An observation in the form that the production code reads. It contains only the hosts of the operator's intent.
-    pub(super) fn observation(&self, sight: &Sight) -> Observation {
+    pub(super) fn observation(&self, view: &View) -> Observation {
         let mut seen = Observation::default();
         for (slot, node) in self.nodes.iter().enumerate() {
-            if sight.reports[slot] == 0 {
+            if view.reports[slot] == 0 {
                 continue;
             }
-            let report = self.reports.get(sight.reports[slot]);
+            let report = self.reports.get(view.reports[slot]);
             let mut sightings = Sightings::default();
             match *report {
                 Seen::Known { .. } => sightings.look(true, Duration::ZERO),
                 Seen::Unknown(_) => {
-                    let (looks, over) = SILENCE[usize::from(sight.silent.has(slot))];
+                    let (looks, over) = SILENCE[usize::from(view.silent.has(slot))];
                     for _ in 0..looks {
                         sightings.look(false, over / looks);
                     }
@@ -257,26 +257,26 @@ impl Engine {
     }
 
     /// What an operator with that intent observes now. `before`: hosts that did not respond to the previous observation either.
-    pub(super) fn seen_by(&self, intent: u8, world: u32, before: Hosts) -> Sight {
+    pub(super) fn seen_by(&self, intent: u8, world: u32, before: Hosts) -> View {
         let look = self.look(world);
-        self.sight(intent, look.bare, Hosts(look.unanswered.0 & before.0))
+        self.view(intent, look.bare, Hosts(look.unanswered.0 & before.0))
     }
 
     /// The observation of an operator with that intent, from the reports of all hosts.
-    pub(super) fn sight(&self, intent: u8, reports: [u32; HOSTS_MAX], silent: Hosts) -> Sight {
-        let mut sight = Sight::default();
+    pub(super) fn view(&self, intent: u8, reports: [u32; HOSTS_MAX], silent: Hosts) -> View {
+        let mut view = View::default();
         for (node, ..) in self.intents[usize::from(intent)].machines() {
             let slot = self.slot(node);
-            sight.reports[slot] = reports[slot];
+            view.reports[slot] = reports[slot];
             if silent.has(slot) {
-                sight.silent = sight.silent.with(slot);
+                view.silent = view.silent.with(slot);
             }
         }
-        sight
+        view
     }
 
     /// The report of a host that does not respond.
-    pub(super) fn unseen(&self, slot: usize) -> u32 {
+    pub(super) fn unknown(&self, slot: usize) -> u32 {
         let what = format!("host {}", self.nodes[slot]);
         let report = Seen::Unknown(Missing::no_answer(what, "no answer"));
         self.reports.put(Arc::new(report))
@@ -312,7 +312,7 @@ impl Engine {
     /// The cached progress of a claim, see [`super::claims`].
     pub(super) fn claiming(&self, op: usize, own: &Op, ask: impl FnOnce() -> Claiming) -> Claiming {
         let op = u8::try_from(op).expect("few operators");
-        let key = (op, own.run, own.intent, own.approved, own.sight, own.phase);
+        let key = (op, own.run, own.intent, own.approved, own.view, own.phase);
         self.claims.get(key, ask)
     }
 
@@ -339,7 +339,7 @@ impl Engine {
             self.planned.len(),
             self.judged.len(),
             self.answers.len(),
-            self.carried.len(),
+            self.advanced.len(),
         )
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn accepted(
 ) -> Option<Broken> {
     let machine = rules.engine.machine(state.world, slot);
     if state.operators[op].fence < machine.disk.fence.0 {
-        return Some(Broken::Outranked);
+        return Some(Broken::Superseded);
     }
     let turn = rules.engine.turn(turn);
     let Ensure::Host(ensure) = &turn.step.ensure else {
@@ -102,14 +102,14 @@ fn removal(
     // A member that is only starting does not respond yet. It looks the same as one that never will.
     let serves = world.machine(host).serves("etcd");
     let well = !member.learner && !sick && serves && world.peers(host, leader);
-    let report = state.operators[op].sight.reports[rules.engine.slot(host)];
+    let report = state.operators[op].view.reports[rules.engine.slot(host)];
     let seen_alive = report == rules.engine.look(state.world).bare[rules.engine.slot(host)];
     // The same host is re-created: the member that leaves now is replaced by the one that joins next.
     let own = &rules.engine.intents[usize::from(state.operators[op].intent)].goal;
-    let anew = matches!(own, Goal::Replace { node, with: None, .. } if node == host);
+    let recreated = matches!(own, Goal::Replace { node, with: None, .. } if node == host);
     let next =
         matches!(change, Some(Change::RemoveMember { next: Some(next), .. }) if next == host);
-    let comes_back = anew && next;
+    let comes_back = recreated && next;
     let intents = rules.engine.intents.iter();
     let wanted = intents.map(|intent| intent.spec.control_plane.len()).min();
     let spared = voters > wanted.unwrap_or(0) || comes_back;
@@ -247,18 +247,19 @@ fn serving_as<'a>(was: &World, is: &'a World) -> Option<&'a EtcdCluster> {
 
 /// Whether a load balancer still forwards to a control-plane node that responded through it and no longer does, or soon will not.
 fn undrained(was: &World, is: &World, electing: bool) -> bool {
-    let ends = |master: &NodeName| {
-        let manifests = &is.machine(master).disk.manifests;
-        (!electing && is.api_ready(master).is_none()) || !manifests.contains_key("kube-apiserver")
+    let ends = |control_plane_node: &NodeName| {
+        let manifests = &is.machine(control_plane_node).disk.manifests;
+        (!electing && is.api_ready(control_plane_node).is_none())
+            || !manifests.contains_key("kube-apiserver")
     };
     was.machines.iter().any(|(balancer, machine)| {
         let config = &is.machine(balancer).disk.balancer;
         machine.disk.balancer.is_some()
-            && was.up(balancer).iter().any(|master| {
+            && was.up(balancer).iter().any(|control_plane_node| {
                 let sends = config
                     .as_ref()
-                    .is_some_and(|config| config.backends.contains_key(master));
-                sends && ends(master)
+                    .is_some_and(|config| config.backends.contains_key(control_plane_node));
+                sends && ends(control_plane_node)
             })
     })
 }
@@ -356,7 +357,7 @@ fn is_tidy(
     voters: &BTreeSet<NodeName>,
 ) -> bool {
     let kube = &cluster.kube;
-    let masters: BTreeSet<&NodeName> = kube
+    let control_plane_nodes: BTreeSet<&NodeName> = kube
         .nodes
         .iter()
         .filter(|(_, object)| object.control_plane)
@@ -368,12 +369,14 @@ fn is_tidy(
         .collect();
     let places = kube.endpoints.is_subset(&addresses) && kube.stale_endpoints.is_empty();
     match &intent.goal {
-        Goal::Converge => masters.into_iter().eq(voters) && places && kube.tokens.is_empty(),
-        Goal::Replace { node, with, .. } => {
-            let went = with.is_none() || !masters.contains(node);
-            went && masters.contains(with.as_ref().unwrap_or(node))
+        Goal::Converge => {
+            control_plane_nodes.into_iter().eq(voters) && places && kube.tokens.is_empty()
         }
-        Goal::Remove { node } => !masters.contains(node),
+        Goal::Replace { node, with, .. } => {
+            let went = with.is_none() || !control_plane_nodes.contains(node);
+            went && control_plane_nodes.contains(with.as_ref().unwrap_or(node))
+        }
+        Goal::Remove { node } => !control_plane_nodes.contains(node),
         Goal::Convert { .. }
         | Goal::Unconvert
         | Goal::RetireOldAddress { .. }
@@ -388,7 +391,7 @@ fn is_tidy(
         | Goal::Restore { .. } => true,
         Goal::Repair => {
             let known = |node: &&NodeName| world.machines.contains_key(*node);
-            let whole = masters.iter().all(known) && places;
+            let whole = control_plane_nodes.iter().all(known) && places;
             whole && kube.tokens.is_empty() && !kube.uploaded_certs
         }
     }

@@ -10,7 +10,7 @@ use quorate_plan::{Operator, refusal::RefusalCode};
 
 use super::{
     Pace,
-    engine::{Answer, Asked, Deed, Judged, Outcome, Planned, Sight},
+    engine::{Answer, Asked, Deed, Judged, Outcome, Planned, View},
     judge,
     rules::Rules,
     state::{Action, Broken, Fault, Hosts, InHand, NOBODY, OPERATORS, Op, Phase, State},
@@ -64,7 +64,7 @@ impl Rules {
         if matches!(own.phase, Phase::Looking | Phase::Acting) {
             for fault in [Fault::StaleLook, Fault::Silence] {
                 if may(fault) {
-                    for &slot in &self.masters {
+                    for &slot in &self.control_plane_nodes {
                         actions.push(Action::BadLook { op, slot, fault });
                     }
                 }
@@ -116,8 +116,8 @@ impl Rules {
         let waits =
             planning.plan.is_empty() && planning.refused.is_empty() && !planning.waiting.is_empty();
         if waits {
-            let sight = self.engine.seen_by(intent, world, Hosts::ALL);
-            return self.engine.planned(intent, &sight);
+            let view = self.engine.seen_by(intent, world, Hosts::ALL);
+            return self.engine.planned(intent, &view);
         }
         planned
     }
@@ -127,9 +127,9 @@ impl Rules {
         let own = state.operators[op];
         let look = self.engine.look(state.world);
         // Before the run gives up it has observed for a while.
-        let sight = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
+        let view = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
         let mut next = state.clone();
-        match self.engine.judged(own.intent, own.approved, &sight) {
+        match self.engine.judged(own.intent, own.approved, &view) {
             Judged::Stage(_) => {}
             Judged::Nothing => {
                 self.end(&mut next, op, true);
@@ -149,7 +149,7 @@ impl Rules {
             refused: Hosts::default(),
             silent: Hosts::default(),
         };
-        next.operators[op].sight = self.engine.sight(own.intent, look.whole, look.unanswered);
+        next.operators[op].view = self.engine.view(own.intent, look.whole, look.unanswered);
         next.operators[op].unanswered = look.unanswered;
         let alone = (0..OPERATORS).all(|other| {
             other == op
@@ -166,9 +166,9 @@ impl Rules {
     /// Observes everything. Between stages, the operator then plans again.
     pub(super) fn look(&self, state: &State, op: usize) -> Option<State> {
         let own = &state.operators[op];
-        let sight = self.engine.seen_by(own.intent, state.world, own.unanswered);
+        let view = self.engine.seen_by(own.intent, state.world, own.unanswered);
         let unanswered = self.engine.look(state.world).unanswered;
-        self.looked(state, op, sight, unanswered)
+        self.looked(state, op, view, unanswered)
     }
 
     /// Like [`Rules::look`], but one host does not respond, or its report is that of the previous observation.
@@ -181,38 +181,38 @@ impl Rules {
     ) -> Option<State> {
         let own = &state.operators[op];
         let look = self.engine.look(state.world);
-        let mut sight = self.engine.seen_by(own.intent, state.world, own.unanswered);
+        let mut view = self.engine.seen_by(own.intent, state.world, own.unanswered);
         let mut unanswered = look.unanswered;
-        let report = &mut sight.reports[slot];
+        let report = &mut view.reports[slot];
         if *report == 0 {
             return None;
         }
-        *report = match (fault, own.sight.reports[slot]) {
+        *report = match (fault, own.view.reports[slot]) {
             (Fault::StaleLook, 0) => return None,
             (Fault::StaleLook, old) => old,
             _ => {
                 unanswered = unanswered.with(slot);
                 if own.unanswered.has(slot) {
-                    sight.silent = sight.silent.with(slot);
+                    view.silent = view.silent.with(slot);
                 }
-                self.engine.unseen(slot)
+                self.engine.unknown(slot)
             }
         };
-        let mut next = self.looked(state, op, sight, unanswered)?;
+        let mut next = self.looked(state, op, view, unanswered)?;
         next.spent[fault as usize] += 1;
         Some(next)
     }
 
-    fn looked(&self, state: &State, op: usize, sight: Sight, unanswered: Hosts) -> Option<State> {
+    fn looked(&self, state: &State, op: usize, view: View, unanswered: Hosts) -> Option<State> {
         let own = state.operators[op];
         let mut next = state.clone();
         next.operators[op].unanswered = unanswered;
         if own.phase == Phase::Acting {
-            next.operators[op].sight = sight;
+            next.operators[op].view = view;
             self.advance(&mut next, op);
             return Some(next);
         }
-        match self.engine.judged(own.intent, own.approved, &sight) {
+        match self.engine.judged(own.intent, own.approved, &view) {
             Judged::Nothing => {
                 next.broken = judge::done(self, state.world, own.intent);
                 self.end(&mut next, op, true);
@@ -222,7 +222,7 @@ impl Rules {
                 let own = &mut next.operators[op];
                 own.phase = Phase::Acting;
                 own.stage = stage;
-                own.sight = sight;
+                own.view = view;
                 self.advance(&mut next, op);
             }
             // The runner waits and observes again.
@@ -239,7 +239,7 @@ impl Rules {
         for (slot, turns) in lanes.turns.iter().enumerate() {
             while let Some(turn) = turns.get(usize::from(own.stood[slot]))
                 && !state.tasks[slot].awaited_by(op)
-                && self.engine.stands(*turn, &own.sight)
+                && self.engine.is_satisfied(*turn, &own.view)
             {
                 own.stood[slot] += 1;
                 own.made = own.made.without(slot);
@@ -251,7 +251,7 @@ impl Rules {
             own.stage = 0;
             own.stood = Default::default();
             own.made = Hosts::default();
-            own.sight = Sight::default();
+            own.view = View::default();
         }
     }
 
@@ -260,8 +260,8 @@ impl Rules {
         let report = self.engine.look(state.world).bare[slot];
         let own = &mut state.operators[op];
         own.made = own.made.with(slot);
-        own.sight.reports[slot] = report;
-        own.sight.silent = own.sight.silent.without(slot);
+        own.view.reports[slot] = report;
+        own.view.silent = own.view.silent.without(slot);
         own.unanswered = own.unanswered.without(slot);
         self.advance(state, op);
     }
@@ -276,7 +276,7 @@ impl Rules {
         next.operators[op].acted = true;
         let mut sealed = 0;
         let giver = step
-            .handover
+            .secret_transfer
             .as_ref()
             .map(|what| self.engine.slot(what.from()));
         for host in [Some(slot), giver].into_iter().flatten() {
@@ -307,7 +307,7 @@ impl Rules {
         let asked = Asked {
             turn,
             fence: own.fence,
-            sight: own.sight,
+            view: own.view,
             sealed,
         };
         match self.engine.answer(next.world, slot, &asked) {
@@ -334,7 +334,7 @@ impl Rules {
         let asked = Asked {
             turn,
             fence: own.fence,
-            sight: own.sight,
+            view: own.view,
             sealed: 0,
         };
         match self.engine.answer(state.world, slot, &asked) {
@@ -371,8 +371,8 @@ impl Rules {
         }
         let own = state.operators[op];
         // Before the run gives up it has observed for a while.
-        let sight = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
-        let judged = self.engine.judged(own.intent, own.approved, &sight);
+        let view = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
+        let judged = self.engine.judged(own.intent, own.approved, &view);
         let stuck = match own.phase {
             Phase::Looking => matches!(judged, Judged::Trouble(_) | Judged::More),
             Phase::Acting => {
@@ -383,7 +383,7 @@ impl Rules {
                         && !own.made.has(slot)
                         && (state.tasks[slot].task != 0 || self.ask(state, op, slot).is_some())
                 };
-                own.sight == sight && !waits && !(0..lanes.turns.len()).any(goes_on)
+                own.view == view && !waits && !(0..lanes.turns.len()).any(goes_on)
             }
             Phase::Away | Phase::Approved | Phase::Claiming { .. } => false,
         };

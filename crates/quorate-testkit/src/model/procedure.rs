@@ -56,9 +56,9 @@ fn release(world: &mut World, fence: Fence) {
     }
 }
 
-fn given(masters: u8) -> Cluster {
+fn given(control_plane_nodes: u8) -> Cluster {
     Cluster {
-        masters,
+        control_plane_nodes,
         bring_up: BringUp::OneByOne,
         local: false,
         flannel: false,
@@ -155,7 +155,7 @@ pub fn replace_dead() -> Procedure {
 }
 
 /// A control-plane node whose disk was lost joins again under its own name.
-pub fn replace_anew() -> Procedure {
+pub fn replace_in_place() -> Procedure {
     let mut world = grown(given(3));
     world.lose_disk(&node("cp-3"));
     world.settle();
@@ -232,7 +232,7 @@ pub fn degraded() -> Procedure {
     for name in ["cp-2", "cp-3"] {
         let machine = intent.spec.control_plane.remove(&node(name));
         intent
-            .retired
+            .removed_from_spec
             .insert(node(name), machine.expect("it is one of five"));
     }
     Procedure {
@@ -252,7 +252,7 @@ pub fn all() -> Vec<Procedure> {
         replace_healthy(),
         replace_leader(),
         replace_dead(),
-        replace_anew(),
+        replace_in_place(),
         repair(),
     ]
 }

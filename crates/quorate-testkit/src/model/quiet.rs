@@ -196,8 +196,8 @@ impl Rules {
             (Action::Fence { .. }, _) => self.fence(state, op).1,
             (Action::Claim { .. }, _) => self.claim(state, op).1,
             (Action::GiveUp { .. }, Phase::Looking) => {
-                let sight = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
-                match self.engine.judged(own.intent, own.approved, &sight) {
+                let view = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
+                match self.engine.judged(own.intent, own.approved, &view) {
                     Judged::Trouble(code) => code,
                     Judged::Nothing | Judged::More | Judged::Stage(_) => None,
                 }

@@ -10,7 +10,7 @@ use quorate_plan::{NodeName, observation::Power};
 
 use super::{
     Asks, Bounds, Pace, Procedure,
-    engine::{Carried, Decisions, Deed, Engine},
+    engine::{Decisions, Deed, Engine, TaskProgress},
     judge,
     state::{Action, Broken, FAULTS, Fault, Hosts, InHand, NOBODY, OPERATORS, Op, Phase, State},
 };
@@ -26,7 +26,7 @@ pub struct Rules {
     /// Indexes of the intents of each operator.
     pub(super) wants: [Vec<u8>; OPERATORS],
     /// Positions of the hosts that faults can hit.
-    pub(super) masters: Vec<usize>,
+    pub(super) control_plane_nodes: Vec<usize>,
     pub(super) start: u32,
     pub(super) quiet: super::quiet::Ends,
     /// At least one run reached its goal.
@@ -39,7 +39,7 @@ impl Rules {
         let engine = Engine::new(&procedure.world, procedure.intents.clone(), decisions);
         let start = engine.put(0, procedure.world.clone());
         let balances = |node: &NodeName| procedure.world.machine(node).disk.balancer.is_some();
-        let masters = (0..engine.nodes.len())
+        let control_plane_nodes = (0..engine.nodes.len())
             .filter(|slot| !balances(&engine.nodes[*slot]))
             .collect();
         Self {
@@ -47,7 +47,7 @@ impl Rules {
             asks: Asks::Both,
             bounds,
             wants: procedure.wants.clone(),
-            masters,
+            control_plane_nodes,
             quiet: super::quiet::Ends::default(),
             done: AtomicBool::new(false),
             engine,
@@ -122,7 +122,7 @@ impl Rules {
         if possible.is_empty() && !state.struck() && !self.may(state, Fault::Return) {
             return;
         }
-        for &slot in &self.masters {
+        for &slot in &self.control_plane_nodes {
             let (power, cut_off) = self.engine.trouble(state.world, slot);
             if power == Power::Off {
                 let fault = Fault::Return;
@@ -226,21 +226,21 @@ impl Rules {
 
     fn work(&self, state: &State, slot: usize) -> Option<State> {
         let in_hand = state.tasks[slot];
-        let (world, carried) = self.engine.carry(state.world, slot, in_hand.task);
+        let (world, advanced) = self.engine.advance(state.world, slot, in_hand.task);
         let mut next = self.in_world(state, world);
         if world != state.world {
             let broken = judge::effect(self, state, &next, slot);
             next.broken = next.broken.or(broken);
         }
-        match carried {
-            Carried::NotYet => return Some(next),
-            Carried::Done => {
+        match advanced {
+            TaskProgress::NotYet => return Some(next),
+            TaskProgress::Done => {
                 next.tasks[slot] = InHand::default();
                 if in_hand.by != NOBODY {
                     self.made(&mut next, usize::from(in_hand.by), slot);
                 }
             }
-            Carried::Failed => {
+            TaskProgress::Failed => {
                 next.tasks[slot] = InHand::default();
                 if in_hand.by != NOBODY {
                     self.end(&mut next, usize::from(in_hand.by), false);
@@ -253,8 +253,8 @@ impl Rules {
     /// A host gives up a task if what it waits for will not happen.
     fn expire(&self, state: &State, slot: usize) -> Option<State> {
         let in_hand = state.tasks[slot];
-        let stuck =
-            self.engine.carry(state.world, slot, in_hand.task) == (state.world, Carried::NotYet);
+        let stuck = self.engine.advance(state.world, slot, in_hand.task)
+            == (state.world, TaskProgress::NotYet);
         if !stuck || !self.at_rest(state) {
             return None;
         }

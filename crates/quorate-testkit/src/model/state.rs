@@ -2,7 +2,7 @@
 //!
 //! Worlds, observations, plans and tasks are stored as numbers, which belong to the [`super::engine::Engine`] that assigned them.
 
-use super::engine::{HOSTS_MAX, Sight};
+use super::engine::{HOSTS_MAX, View};
 
 /// Number of operators in a model.
 pub const OPERATORS: usize = 2;
@@ -83,7 +83,7 @@ pub struct Op {
     /// Hosts that did not respond to the latest observation.
     pub unanswered: Hosts,
     /// The latest observation.
-    pub sight: Sight,
+    pub view: View,
 }
 
 /// The progress of an operator's process.
@@ -332,7 +332,7 @@ pub enum Broken {
     /// A healthy voter was removed that the cluster still needed.
     Unspared,
     /// A host started a task for a superseded fencing token.
-    Outranked,
+    Superseded,
     /// The membership had changed between permit and effect.
     StalePermit,
     /// A change began while another one was in flight.

@@ -6,7 +6,7 @@ use quorate_plan::{Ensure, Place, Planning, Step};
 
 use super::{
     Action, Broken, Fault, Rules, State,
-    engine::{Carried, Judged},
+    engine::{Judged, TaskProgress},
     operator::identity,
     state::{Hosts, Phase},
 };
@@ -182,10 +182,10 @@ impl Rules {
             Action::Work { slot } => {
                 let task = before.tasks[slot].task;
                 let turn = self.engine.task_of(task).turn;
-                match self.engine.carry(before.world, slot, task).1 {
-                    Carried::Done => format!("done on {}", self.step(turn)),
-                    Carried::NotYet => format!("begun on {}", self.step(turn)),
-                    Carried::Failed => format!("failed on {}", self.step(turn)),
+                match self.engine.advance(before.world, slot, task).1 {
+                    TaskProgress::Done => format!("done on {}", self.step(turn)),
+                    TaskProgress::NotYet => format!("begun on {}", self.step(turn)),
+                    TaskProgress::Failed => format!("failed on {}", self.step(turn)),
                 }
             }
             Action::Expire { slot } => {
@@ -227,7 +227,7 @@ impl Rules {
     /// Why an operator cannot continue.
     fn why(&self, state: &State, op: usize) -> String {
         let own = &state.operators[op];
-        let sight = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
+        let view = self.engine.seen_by(own.intent, state.world, Hosts::ALL);
         if own.phase == Phase::Acting {
             let lanes = self.engine.lanes(own.stage);
             let open = lanes
@@ -236,14 +236,14 @@ impl Rules {
                 .enumerate()
                 .find_map(|(slot, turns)| turns.get(usize::from(own.stood[slot])).copied());
             return open.map_or_else(String::new, |turn| {
-                let seen = self.engine.observation(&own.sight);
-                let standing = self.engine.turn(turn).step.status(&seen);
-                format!("{} is {standing:?}", self.step(turn))
+                let seen = self.engine.observation(&own.view);
+                let status = self.engine.turn(turn).step.status(&seen);
+                format!("{} is {status:?}", self.step(turn))
             });
         }
-        match self.engine.judged(own.intent, own.approved, &sight) {
+        match self.engine.judged(own.intent, own.approved, &view) {
             Judged::Trouble(why) => {
-                let planned = self.engine.planned(own.intent, &sight);
+                let planned = self.engine.planned(own.intent, &view);
                 match (planned.planning.refused.first(), why) {
                     (Some(refusal), _) => refusal.to_string(),
                     (None, Some(code)) => code.to_string(),
@@ -278,7 +278,7 @@ impl Broken {
             Self::NotDrained => "a serving master was stopped while a balancer still sends to it",
             Self::LeaderRemoved => "the leader was removed while others could have led",
             Self::Unspared => "a living voter was removed that the cluster could not spare",
-            Self::Outranked => "a host began something for an outranked token",
+            Self::Superseded => "a host began something for an outranked token",
             Self::StalePermit => "the membership had changed between permit and effect",
             Self::TwoChanges => "a change began while another one was in flight",
             Self::AlarmIgnored => "voters came or went while a member that stays raised an alarm",

@@ -88,7 +88,7 @@ impl World {
     /// The error that the host returns. After [`ActError::NotYet`] and [`ActError::Failed`], part of the effect may remain.
     pub fn apply(&mut self, node: &NodeName, request: &Request) -> Result<Outcome, ActError> {
         let accepted = self.accept(node, request)?;
-        self.carry_out(node, &accepted)
+        self.execute(node, &accepted)
     }
 
     /// Checks a request. Its operation has to be the current one on this host, the host has to belong to the cluster, and [`admit`] has to
@@ -119,7 +119,7 @@ impl World {
         let marked = machine.disk.mark.is_some()
             || matches!(request.ensure, HostState::Prepared(_) | HostState::Reset(_));
         // `admit` judges the observations in the request, with the host's own new observation among them.
-        let mut seen = std::mem::take(&mut request.testimony);
+        let mut seen = std::mem::take(&mut request.peer_observations);
         seen.record(node, quorate_plan::Seen::now(self.host_report(node)));
         let admitted = gate(request, &self.fencing(node), &seen)?;
         if !marked {
@@ -143,7 +143,7 @@ impl World {
     ///
     /// # Errors
     /// Like [`World::apply`].
-    pub fn carry_out(&mut self, node: &NodeName, accepted: &Accepted) -> Result<Outcome, ActError> {
+    pub fn execute(&mut self, node: &NodeName, accepted: &Accepted) -> Result<Outcome, ActError> {
         if !self.machine(node).on() {
             return Err(ActError::Gone);
         }

@@ -6,7 +6,7 @@ use quorate_plan::{
     NodeName, Refusal,
     kubeadm::{ClusterSettings, Peer},
     observation::{
-        Balancer, Certificate, Components, Founding, KubeadmConfig, Kubelet, MemberMark, Package,
+        Balancer, Bootstrap, Certificate, Components, KubeadmConfig, Kubelet, MemberMark, Package,
     },
     spec::Packages,
     state,
@@ -129,16 +129,16 @@ impl Effect for state::LoadBalancer {
 
 impl Effect for state::Authority {
     fn apply(self, world: &mut World, node: &NodeName, given: Option<Contents>) -> Applied {
-        let Self { founding, of } = self;
-        world.authority(node, founding, of, given)?;
+        let Self { bootstrap, of } = self;
+        world.authority(node, bootstrap, of, given)?;
         Ok(())
     }
 }
 
 impl Effect for state::BootstrapArchived {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        let Self { founding } = self;
-        world.founding_aside(node, &founding)?;
+        let Self { bootstrap } = self;
+        world.bootstrap_archived(node, &bootstrap)?;
         Ok(())
     }
 }
@@ -159,9 +159,9 @@ impl Effect for state::EtcdMember {
         let Self {
             settings,
             node: peer,
-            founders,
+            initial_members,
         } = self;
-        world.etcd_manifest(node, &settings, &peer, &founders)
+        world.etcd_manifest(node, &settings, &peer, &initial_members)
     }
 }
 
@@ -241,22 +241,22 @@ impl Effect for state::Guarded {
 
 impl Effect for state::BootstrapFinished {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        world.founding_over(node)?;
+        world.bootstrap_finished(node)?;
         Ok(())
     }
 }
 
 impl Effect for state::Learner {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        let Self { joiner } = self;
-        world.learner(node, &joiner)
+        let Self { joining_node } = self;
+        world.learner(node, &joining_node)
     }
 }
 
 impl Effect for state::Voter {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        let Self { joiner } = self;
-        world.voter(node, &joiner)
+        let Self { joining_node } = self;
+        world.voter(node, &joining_node)
     }
 }
 
@@ -310,20 +310,20 @@ impl World {
     fn authority(
         &mut self,
         node: &NodeName,
-        founding: Option<Founding>,
+        bootstrap: Option<Bootstrap>,
         of: Option<NodeName>,
         given: Option<Contents>,
     ) -> Result<(), ActError> {
         let number = self.authorities + 1;
         let disk = &mut self.machine_mut(node).disk;
         // Write the bootstrap record first: without it, the next observation would attribute the CA set to another cluster.
-        if let Some(founding) = founding {
-            match &disk.founding {
-                Some(old) if old.nodes != founding.nodes => {
+        if let Some(bootstrap) = bootstrap {
+            match &disk.bootstrap {
+                Some(old) if old.nodes != bootstrap.nodes => {
                     return Err(failed("another founding is noted here"));
                 }
                 Some(_) => {}
-                None => disk.founding = Some(founding),
+                None => disk.bootstrap = Some(bootstrap),
             }
         }
         let authority = match (of, given) {
@@ -393,14 +393,14 @@ impl World {
         node: &NodeName,
         settings: &ClusterSettings,
         peer: &Peer,
-        founders: &BTreeSet<Peer>,
+        initial_members: &BTreeSet<Peer>,
     ) -> Result<(), ActError> {
         let issued = &self.machine(node).disk.pki.certificates;
         if !issued.contains_key("pki/etcd/peer.crt") {
             return Err(failed("etcd's certificates are not issued"));
         }
         let data = self.machine(node).disk.etcd.is_some();
-        let (initial, state) = if founders.is_empty() {
+        let (initial, state) = if initial_members.is_empty() {
             let url = peer.peer_url();
             let cluster = self
                 .clusters
@@ -423,9 +423,11 @@ impl World {
                 (false, _) => (cluster.initial_cluster_for(peer), "existing"),
             }
         } else {
-            let entries: Vec<String> = founders
+            let entries: Vec<String> = initial_members
                 .iter()
-                .map(|founder| format!("{}={}", founder.name, founder.peer_url()))
+                .map(|initial_member| {
+                    format!("{}={}", initial_member.name, initial_member.peer_url())
+                })
                 .collect();
             (entries.join(","), "new")
         };
@@ -502,9 +504,9 @@ impl World {
         Ok(())
     }
 
-    fn learner(&mut self, node: &NodeName, joiner: &Peer) -> Result<(), ActError> {
+    fn learner(&mut self, node: &NodeName, joining_node: &Peer) -> Result<(), ActError> {
         let (cluster, _) = self.etcd_client(node).map_err(not_yet)?;
-        let url = joiner.peer_url();
+        let url = joining_node.peer_url();
         if self.clusters[&cluster].by_peer_url(&url).is_some() {
             return Ok(());
         }
@@ -516,10 +518,10 @@ impl World {
         }
     }
 
-    fn voter(&mut self, node: &NodeName, joiner: &Peer) -> Result<(), ActError> {
+    fn voter(&mut self, node: &NodeName, joining_node: &Peer) -> Result<(), ActError> {
         let (cluster, _) = self.etcd_client(node).map_err(not_yet)?;
         let (member, found) = self.clusters[&cluster]
-            .by_peer_url(&joiner.peer_url())
+            .by_peer_url(&joining_node.peer_url())
             .ok_or_else(|| failed("no learner was added for it"))?;
         if !found.learner {
             return Ok(());

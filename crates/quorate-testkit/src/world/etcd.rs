@@ -44,7 +44,7 @@ pub struct EtcdCluster {
     /// A load balancer of Quorate or of a cloud has forwarded clients to one of its control-plane nodes.
     pub has_clients: bool,
     /// The cluster had clients, and a bootstrap was restarted over its data.
-    pub begun_anew: bool,
+    pub restarted: bool,
     /// What Kubernetes stores in it.
     pub kube: Kube,
 }
@@ -68,8 +68,8 @@ pub struct RaftMember {
 
 impl World {
     /// Records that a load balancer forwards clients to that control-plane node.
-    pub(super) fn led_to(&mut self, master: &NodeName) {
-        let data = self.machine(master).disk.etcd.as_ref();
+    pub(super) fn forwarded_to(&mut self, control_plane_node: &NodeName) {
+        let data = self.machine(control_plane_node).disk.etcd.as_ref();
         let cluster = data.map(|data| data.cluster);
         if let Some(cluster) = cluster.and_then(|id| self.clusters.get_mut(&id)) {
             cluster.has_clients = true;
@@ -105,14 +105,14 @@ impl EtcdCluster {
     }
 
     /// `--initial-cluster` for a member that joins now, by kubeadm's rule: the member list, with the joining node's own name filled in.
-    pub fn initial_cluster_for(&self, joiner: &Peer) -> String {
-        let url = joiner.peer_url();
+    pub fn initial_cluster_for(&self, joining_node: &Peer) -> String {
+        let url = joining_node.peer_url();
         let entries: BTreeSet<String> = self
             .members
             .values()
             .map(|member| {
                 let name = if member.peer_url == url {
-                    joiner.name.as_str()
+                    joining_node.name.as_str()
                 } else {
                     &member.name
                 };

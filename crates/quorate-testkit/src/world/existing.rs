@@ -39,7 +39,7 @@ impl World {
             let disk = &mut self.machine_mut(node).disk;
             disk.mark = None;
             disk.components = None;
-            disk.founding = None;
+            disk.bootstrap = None;
             disk.marker = None;
             disk.bundles.clear();
             disk.images.clear();

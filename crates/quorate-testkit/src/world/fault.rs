@@ -78,12 +78,12 @@ impl World {
 
     /// Deletes the clusters whose data is on no machine any more. A later bootstrap creates a different cluster, even if its ID is the same.
     pub fn forget_what_nobody_has(&mut self) {
-        let carried: BTreeSet<_> = self
+        let on_disk: BTreeSet<_> = self
             .machines
             .values()
             .filter_map(|machine| Some(machine.disk.etcd.as_ref()?.cluster))
             .collect();
-        self.clusters.retain(|id, _| carried.contains(id));
+        self.clusters.retain(|id, _| on_disk.contains(id));
     }
 
     /// Cuts the network around a machine: neither its peers nor the operator reach it, and it keeps running.
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// Restores the network around a machine.
-    pub fn mend(&mut self, node: &NodeName) {
+    pub fn heal(&mut self, node: &NodeName) {
         let machine = self.machine_mut(node);
         machine.isolated = false;
         machine.unreachable = false;

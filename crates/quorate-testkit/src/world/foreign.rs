@@ -1,5 +1,5 @@
 //! An existing cluster that Quorate did not create, and the effects of the end states that convert it or roll a conversion back. Start at
-//! [`World::somebody_elses`].
+//! [`World::existing_cluster`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +12,8 @@ use quorate_plan::{
     adopted::Adopted,
     kubeadm::ClusterSettings,
     observation::{
-        ApiConversion, Backup, Caller, Certificate, HostConversion, KeptObjects, KubeadmConfig,
-        Kubelet, OldAddress, Receipt, Snapshot, Stored,
+        ApiConversion, Backup, Certificate, ConnectedClient, HostConversion, KubeadmConfig,
+        Kubelet, OldAddress, OriginalObjects, Receipt, Snapshot, Stored,
     },
     state::{self},
     state::{ADOPTED, to_leave},
@@ -55,7 +55,7 @@ pub struct ForeignDisk {
     /// The serving certificate in the backup.
     pub serving: Option<Certificate>,
     /// Other programs on this host that are connected to the old address.
-    pub stragglers: BTreeSet<String>,
+    pub remaining_clients: BTreeSet<String>,
 }
 
 /// Cluster state that only a conversion uses.
@@ -102,8 +102,10 @@ fn plain(kubernetes: &str) -> Adopted {
 
 impl Effect for state::BackedUp {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        let Self { master, .. } = &self;
-        world.back_up(node, *master)
+        let Self {
+            control_plane_node, ..
+        } = &self;
+        world.back_up(node, *control_plane_node)
     }
 }
 
@@ -214,9 +216,9 @@ impl Effect for state::Kubeconfigs {
             node: peer,
             endpoint,
             old,
-            master,
+            control_plane_node,
         } = &self;
-        let own = master.then_some(peer);
+        let own = control_plane_node.then_some(peer);
         let disk = &mut world.machine_mut(node).disk;
         for (name, server) in &mut disk.kubeconfigs {
             let there = [server.clone()].into();
@@ -260,7 +262,7 @@ impl Effect for state::OldAddress {
         world.machine_mut(node).disk.foreign.old_address = rule.clone().map(|rule| OldAddress {
             rule,
             loaded: true,
-            callers: BTreeSet::new(),
+            connected_clients: BTreeSet::new(),
             over: Duration::ZERO,
         });
         Ok(())
@@ -283,10 +285,10 @@ impl World {
     ///
     /// # Panics
     /// If no control-plane node serves.
-    pub fn somebody_elses(&mut self) {
+    pub fn existing_cluster(&mut self) {
         let ready = self.ready();
-        let master = ready.first().expect("a master that serves").clone();
-        let server = format!("https://{}:6443", self.machine(&master).address);
+        let control_plane_node = ready.first().expect("a master that serves").clone();
+        let server = format!("https://{}:6443", self.machine(&control_plane_node).address);
         self.foreign = true;
         let nodes: Vec<NodeName> = self.machines.keys().cloned().collect();
         for node in &nodes {
@@ -294,7 +296,7 @@ impl World {
             let disk = &mut machine.disk;
             disk.mark = None;
             disk.components = None;
-            disk.founding = None;
+            disk.bootstrap = None;
             disk.marker = None;
             disk.bundles.clear();
             disk.images.clear();
@@ -304,14 +306,14 @@ impl World {
                 own.clone_from(&server);
             }
             if let Some(serving) = disk.pki.certificates.get_mut("pki/apiserver.crt") {
-                let own = [master.to_string(), machine.address.to_string()];
+                let own = [control_plane_node.to_string(), machine.address.to_string()];
                 serving.sans = own.into();
             }
         }
-        let kubernetes = self.machine(&master).disk.kubernetes.clone();
+        let kubernetes = self.machine(&control_plane_node).disk.kubernetes.clone();
         let made_with = plain(&kubernetes);
-        self.takes_images_from(&master, &made_with.image_repository());
-        let kube = self.kube_mut(&master).expect("it serves");
+        self.takes_images_from(&control_plane_node, &made_with.image_repository());
+        let kube = self.kube_mut(&control_plane_node).expect("it serves");
         kube.notes = None;
         kube.workloads.insert(FLANNEL.into());
         kube.cluster_info = Some(server.clone());
@@ -320,7 +322,7 @@ impl World {
             kubernetes,
             endpoint: String::new(),
         });
-        kube.dns_on = Some(master);
+        kube.dns_on = Some(control_plane_node);
         kube.foreign = ForeignKube {
             name: None,
             proxy: Some(server.clone()),
@@ -336,16 +338,21 @@ impl World {
     }
 
     /// Gives the static pods of that control-plane node images from this repository.
-    pub(super) fn takes_images_from(&mut self, master: &NodeName, repository: &str) {
-        for manifest in self.machine_mut(master).disk.manifests.values_mut() {
+    pub(super) fn takes_images_from(&mut self, control_plane_node: &NodeName, repository: &str) {
+        for manifest in self
+            .machine_mut(control_plane_node)
+            .disk
+            .manifests
+            .values_mut()
+        {
             manifest.image = in_repository(&manifest.image, repository);
         }
     }
 
     /// Makes the cluster run these images. Each static pod on the control-plane node gets the one with its name.
-    pub(crate) fn runs_images(&mut self, master: &NodeName, images: &BTreeSet<String>) {
+    pub(crate) fn runs_images(&mut self, control_plane_node: &NodeName, images: &BTreeSet<String>) {
         let mut others = images.clone();
-        for (name, manifest) in &mut self.machine_mut(master).disk.manifests {
+        for (name, manifest) in &mut self.machine_mut(control_plane_node).disk.manifests {
             let of_it = |image: &&String| {
                 let (path, _) = image.rsplit_once(':').unwrap_or((image, ""));
                 path.ends_with(&format!("/{name}"))
@@ -355,7 +362,7 @@ impl World {
                 others.remove(image);
             }
         }
-        if let Some(kube) = self.kube_mut(master) {
+        if let Some(kube) = self.kube_mut(control_plane_node) {
             kube.foreign.images = others;
         }
     }
@@ -365,14 +372,17 @@ impl World {
     ///
     /// # Panics
     /// If that control-plane node does not serve.
-    pub fn was_made_with(&mut self, master: &NodeName, adopted: &Adopted) {
-        let kubernetes = self.machine(master).disk.kubernetes.clone();
-        self.takes_images_from(master, &adopted.image_repository());
+    pub fn was_made_with(&mut self, control_plane_node: &NodeName, adopted: &Adopted) {
+        let kubernetes = self.machine(control_plane_node).disk.kubernetes.clone();
+        self.takes_images_from(control_plane_node, &adopted.image_repository());
         // kubeadm wrote the kubelet's configuration file from the same configuration.
         let kubelet = adopted.kubelet.as_deref().unwrap_or("null");
-        self.machine_mut(master).disk.kubelet.configuration =
+        self.machine_mut(control_plane_node)
+            .disk
+            .kubelet
+            .configuration =
             Kubelet::configured(&serde_json::from_str(kubelet).expect("it was read"));
-        let kube = self.kube_mut(master).expect("it serves");
+        let kube = self.kube_mut(control_plane_node).expect("it serves");
         let endpoint = adopted.text(&["controlPlaneEndpoint"]);
         let endpoint = endpoint.unwrap_or_default();
         kube.kubeadm = Some(KubeadmConfig {
@@ -428,12 +438,13 @@ impl World {
     }
 
     /// The control-plane node to whose own address a server URL points, if its API server is ready.
-    pub(super) fn master_at(&self, node: &NodeName, server: &str) -> Option<NodeName> {
+    pub(super) fn control_plane_node_at(&self, node: &NodeName, server: &str) -> Option<NodeName> {
         if !self.foreign {
             return None;
         }
-        let (master, _) = self.at(self.reached(node, server)?.ip())?;
-        self.api_ready(master).map(|_| master.clone())
+        let (control_plane_node, _) = self.at(self.reached(node, server)?.ip())?;
+        self.api_ready(control_plane_node)
+            .map(|_| control_plane_node.clone())
     }
 
     fn kubeconfigs(&self, node: &NodeName) -> BTreeMap<String, BTreeSet<String>> {
@@ -452,12 +463,12 @@ impl World {
         let disk = &machine.disk;
         let serving = disk.pki.certificates.get("pki/apiserver.crt").map(digest);
         let mut connections = BTreeMap::new();
-        let mut callers = BTreeSet::new();
+        let mut connected_clients = BTreeSet::new();
         let kubelet = disk.kubeconfigs.get("kubelet.conf");
         if let Some(server) = kubelet.filter(|_| machine.active("kubelet")) {
             let to = self.reached(node, server);
             connections.insert("kubelet".to_owned(), to.into_iter().collect());
-            callers.extend(to.map(|to| ("kubelet".to_owned(), to)));
+            connected_clients.extend(to.map(|to| ("kubelet".to_owned(), to)));
         }
         let proxies = self.clusters.values().find_map(|cluster| {
             let kube = &cluster.kube.foreign;
@@ -466,16 +477,16 @@ impl World {
         if let Some(server) = proxies {
             let to = self.reached(node, server);
             connections.insert("kube-proxy".to_owned(), to.into_iter().collect());
-            callers.extend(to.map(|to| ("kube-proxy".to_owned(), to)));
+            connected_clients.extend(to.map(|to| ("kube-proxy".to_owned(), to)));
         }
         let old = self.first().map(|address| SocketAddr::new(address, 6443));
-        for straggler in &disk.foreign.stragglers {
-            callers.extend(old.map(|old| (straggler.clone(), old)));
+        for remaining_client in &disk.foreign.remaining_clients {
+            connected_clients.extend(old.map(|old| (remaining_client.clone(), old)));
         }
-        let callers = callers
+        let connected_clients = connected_clients
             .into_iter()
             .filter(|(_, to)| Some(*to) == old)
-            .map(|(process, to)| Caller {
+            .map(|(process, to)| ConnectedClient {
                 to,
                 from: machine.address,
                 process: Some(process),
@@ -488,7 +499,7 @@ impl World {
             serving: Seen::now(serving),
             leads: Seen::now(
                 self.through_endpoint(node)
-                    .and_then(|master| self.readyz(&master))
+                    .and_then(|control_plane_node| self.readyz(&control_plane_node))
                     .filter(|_| disk.pki.cluster_ca.is_some()),
             ),
             proxy_healthy: Seen::now(proxies.map(|_| true)),
@@ -502,7 +513,7 @@ impl World {
                     .map(|(process, server)| (process.to_owned(), Some([server.clone()].into())))
                     .collect(),
             ),
-            callers: Seen::now(callers),
+            connected_clients: Seen::now(connected_clients),
             backup: Seen::now(disk.foreign.backup.clone()),
             off_host: Seen::now(disk.foreign.off_host.clone()),
             kubeadm: Seen::now(Some(disk.kubernetes.clone())),
@@ -518,19 +529,19 @@ impl World {
             .ok_or_else(|| failed("there is no serving certificate"))
     }
 
-    fn kept(&self, node: &NodeName) -> Result<KeptObjects, ActError> {
+    fn kept(&self, node: &NodeName) -> Result<OriginalObjects, ActError> {
         let backup = self.machine(node).disk.foreign.backup.clone();
         backup
             .and_then(|backup| backup.objects)
             .ok_or_else(|| failed("nothing was kept"))
     }
 
-    fn back_up(&mut self, node: &NodeName, master: bool) -> Result<(), ActError> {
-        let objects = if master {
+    fn back_up(&mut self, node: &NodeName, control_plane_node: bool) -> Result<(), ActError> {
+        let objects = if control_plane_node {
             let kube = self.own_kube(node)?;
             let config = kube.kubeadm.clone();
             let config = config.ok_or_else(|| failed("there is no kubeadm-config"))?;
-            Some(KeptObjects {
+            Some(OriginalObjects {
                 endpoint: config.endpoint,
                 adopted: *config
                     .adopted
@@ -545,7 +556,7 @@ impl World {
         let disk = &mut self.machine_mut(node).disk;
         let serving = disk.pki.certificates.get("pki/apiserver.crt").cloned();
         disk.foreign.backup = Some(Backup {
-            snapshot: master.then(|| Snapshot {
+            snapshot: control_plane_node.then(|| Snapshot {
                 bytes: 1,
                 sha256: "00".into(),
             }),

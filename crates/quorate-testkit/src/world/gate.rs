@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_plan::{
-    Claim, Fence, Handover, NodeName, Operator, Refusal, Sealed, admit::Recipient,
+    Claim, Fence, NodeName, Operator, Refusal, Sealed, SecretTransfer, admit::Recipient,
     observation::Fencing,
 };
 use serde::{Deserialize, Serialize};
@@ -54,13 +54,13 @@ impl World {
         }
         let fencing = self.fencing(node);
         if claim.fence < fencing.highest {
-            return Err(Self::outranked(&fencing, claim.fence).into());
+            return Err(Self::superseded(&fencing, claim.fence).into());
         }
         match &fencing.claim {
             // The same run again, possibly over a new connection.
             Some(held) if held.operator == claim.operator => {}
             _ if claim.fence == fencing.highest => {
-                return Err(Self::outranked(&fencing, claim.fence).into());
+                return Err(Self::superseded(&fencing, claim.fence).into());
             }
             // Another operator may finish this operation, but may not start a different one over it.
             Some(held) => {
@@ -98,7 +98,7 @@ impl World {
             None => fencing.highest == fence,
         };
         if !own {
-            return Err(Self::outranked(&fencing, fence).into());
+            return Err(Self::superseded(&fencing, fence).into());
         }
         let machine = self.machine_mut(node);
         machine.disk.claim = None;
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    pub(super) fn outranked(fencing: &Fencing, token: Fence) -> Refusal {
+    pub(super) fn superseded(fencing: &Fencing, token: Fence) -> Refusal {
         Refusal::LockLost {
             token,
             highest: fencing.highest,
@@ -148,7 +148,7 @@ impl World {
     pub fn seal(
         &mut self,
         fence: Fence,
-        what: &Handover,
+        what: &SecretTransfer,
         to: &Recipient,
     ) -> Result<Sealed, ActError> {
         let from = what.from();
@@ -158,16 +158,16 @@ impl World {
         }
         let fencing = self.fencing(from);
         if fence < fencing.highest {
-            return Err(Self::outranked(&fencing, fence).into());
+            return Err(Self::superseded(&fencing, fence).into());
         }
         let authority = machine.disk.pki.authority.clone();
         let authority = authority.ok_or_else(|| failed(format!("{from} has no CA set")))?;
         let contents = match what {
-            Handover::CaSet { .. } => Contents::CaSet { authority },
-            Handover::ClusterCa { .. } => Contents::ClusterCa {
+            SecretTransfer::CaSet { .. } => Contents::CaSet { authority },
+            SecretTransfer::ClusterCa { .. } => Contents::ClusterCa {
                 ca: cluster_ca(&authority),
             },
-            Handover::JoinToken { .. } => {
+            SecretTransfer::JoinToken { .. } => {
                 let kube = self
                     .kube_mut(from)
                     .ok_or_else(|| failed(format!("{from}: its API is not ready")))?;

@@ -152,7 +152,7 @@ impl World {
         let known = known.ok_or_else(|| failed("the cluster's CA was not handed over"))?;
         config.cluster_ca = Some(known);
         config.backends.insert(backend.name.clone(), address);
-        self.led_to(&backend.name);
+        self.forwarded_to(&backend.name);
         Ok(())
     }
 
@@ -198,8 +198,8 @@ impl World {
     pub fn tried_first(&self, node: &NodeName) -> Option<IpAddr> {
         let addresses = self.resolved(node);
         let leads = |address: &&IpAddr| self.through(node, **address).is_some();
-        let leads_on = addresses.iter().find(leads);
-        leads_on.or(addresses.first()).copied()
+        let forwards = addresses.iter().find(leads);
+        forwards.or(addresses.first()).copied()
     }
 
     /// The control-plane node that a connection from that host through the endpoint reaches.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     MemberId, NodeName,
     kubeadm::{ClusterSettings, Peer},
-    observation::{Manifest, Pki, Rehearsal},
+    observation::{DryRun, Manifest, Pki},
     state::{self},
 };
 
@@ -112,7 +112,7 @@ impl Effect for state::ManifestsRendered {
             settings,
             node: peer,
         } = &self;
-        world.rehearse(node, settings, peer)
+        world.render_manifests(node, settings, peer)
     }
 }
 
@@ -142,7 +142,7 @@ impl Effect for state::ControlPlaneStopped {
 impl Effect for state::MemberRemoved {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         let Self { member, .. } = &self;
-        world.member_gone(node, *member)
+        world.member_removed(node, *member)
     }
 }
 
@@ -203,7 +203,7 @@ impl World {
         manifest
     }
 
-    fn rehearse(
+    fn render_manifests(
         &mut self,
         node: &NodeName,
         settings: &ClusterSettings,
@@ -217,7 +217,7 @@ impl World {
         if machine.disk.components.is_none() {
             return Err(failed("kubeadm is not installed"));
         }
-        machine.disk.rehearsed = Some(Rehearsal {
+        machine.disk.rendered = Some(DryRun {
             settings: settings.digest(),
             manifests,
             kubelet: settings.adopted.as_ref().map(|_| settings.kubelet()),
@@ -269,7 +269,7 @@ impl World {
         Ok(())
     }
 
-    fn member_gone(&mut self, node: &NodeName, member: MemberId) -> Result<(), ActError> {
+    fn member_removed(&mut self, node: &NodeName, member: MemberId) -> Result<(), ActError> {
         match self.remove_member(node, member) {
             // Disarming its alarms is a separate request, and anything may happen before it.
             Ok(()) if self.raises_alarm(member) => Err(not_yet("its alarm is still raised")),
@@ -312,13 +312,13 @@ impl World {
         machine.disk.kubelet.told = Default::default();
         machine.disk.kubelet.configuration.clear();
         let data = machine.disk.etcd.take();
-        machine.disk.aside.extend(data);
+        machine.disk.archived.extend(data);
         machine.disk.marker = None;
-        machine.disk.founding = None;
+        machine.disk.bootstrap = None;
         machine.disk.backups = None;
         machine.disk.restore = None;
         machine.disk.maintenance.upgrade = None;
-        machine.disk.rehearsed = None;
+        machine.disk.rendered = None;
         machine.disk.pki = Pki::default();
         if let Some(volume) = &mut machine.volume
             && machine.disk.volume_in_place

@@ -9,8 +9,8 @@ use std::{
 use quorate_plan::{
     Claim, Fence, MemberId, NodeName,
     observation::{
-        Balancer, Cgroup, Components, Founding, HostMark, Kubelet, MachineKind, Maintenance,
-        Manifest, MemberMark, Pki, Power, Rehearsal, Sharing,
+        Balancer, Bootstrap, Cgroup, Components, DryRun, HostMark, Kubelet, MachineKind,
+        Maintenance, Manifest, MemberMark, Pki, Power, Sharing,
     },
     restore::RestoreRecord,
     schedule::ScheduledBackups,
@@ -133,7 +133,7 @@ pub struct Disk {
     /// Static pod manifests.
     pub manifests: BTreeMap<String, Manifest>,
     /// The manifests that kubeadm rendered for comparison, in a dry run.
-    pub rehearsed: Option<Rehearsal>,
+    pub rendered: Option<DryRun>,
     /// Kubeconfigs, with the server that each one points to.
     pub kubeconfigs: BTreeMap<String, String>,
     /// etcd's data directory is on the volume.
@@ -141,11 +141,11 @@ pub struct Disk {
     /// etcd's data directory. `None`: empty.
     pub etcd: Option<EtcdDisk>,
     /// Data that a reset or a restarted bootstrap has archived.
-    pub aside: Vec<EtcdDisk>,
+    pub archived: Vec<EtcdDisk>,
     /// The marker of the empty-data guard, outside etcd's data directory.
     pub marker: Option<MemberMark>,
     /// The record of a bootstrap on this host.
-    pub founding: Option<Founding>,
+    pub bootstrap: Option<Bootstrap>,
     /// The configuration of the load balancer. Its fields `up` and `active` are not on the disk.
     pub balancer: Option<Balancer>,
     /// keepalived, and this host's part in the address that control-plane nodes share. Whether keepalived runs and which host holds the

@@ -2,8 +2,8 @@
 
 use quorate_plan::{
     NodeName,
+    dry_run::FILES,
     observation::{UpgradePart, UpgradeRecord},
-    rehearsal::FILES,
     state,
 };
 

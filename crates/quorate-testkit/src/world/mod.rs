@@ -5,12 +5,12 @@
 //! and by which rule etcd or kubeadm refuses a request.
 
 pub mod act;
+mod bootstrap;
 mod effects;
 pub mod etcd;
 mod existing;
 pub mod fault;
 pub mod foreign;
-mod found;
 pub mod gate;
 pub mod kube;
 mod leave;
@@ -74,7 +74,7 @@ pub struct World {
     pub now_ms: u64,
     /// Number of CA sets created so far. It makes each set unique.
     pub authorities: u32,
-    /// The cluster existed before Quorate, see [`World::somebody_elses`]. Only then do hosts report what a conversion needs to know.
+    /// The cluster existed before Quorate, see [`World::existing_cluster`]. Only then do hosts report what a conversion needs to know.
     pub foreign: bool,
     /// Backups, by the hash of their snapshot.
     pub backups: BTreeMap<String, restore::Backup>,

@@ -11,7 +11,7 @@ use super::World;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Nlb {
     /// Control-plane nodes that may be targets. The cloud reports the state of each of them.
-    pub masters: BTreeSet<NodeName>,
+    pub control_plane_nodes: BTreeSet<NodeName>,
     /// Those that are targets.
     pub registered: BTreeMap<NodeName, Registration>,
     /// Time until a new target is probed, and until a deregistered one is drained, in milliseconds.
@@ -41,7 +41,7 @@ impl World {
             .collect();
         if !told.is_empty() {
             let nlb = self.nlb.get_or_insert_default();
-            nlb.masters.extend(told);
+            nlb.control_plane_nodes.extend(told);
         }
     }
 
@@ -50,8 +50,8 @@ impl World {
         let Some(nlb) = &self.nlb else {
             return BTreeMap::new();
         };
-        let masters = nlb.masters.iter();
-        masters
+        let control_plane_nodes = nlb.control_plane_nodes.iter();
+        control_plane_nodes
             .map(|node| {
                 let seen = if nlb.silent {
                     Seen::Unknown(quorate_plan::Missing::no_answer(
@@ -96,7 +96,7 @@ impl World {
     /// Control-plane nodes that get new connections because they are healthy.
     pub fn healthy_targets(&self) -> BTreeSet<NodeName> {
         let nlb = self.nlb.iter();
-        nlb.flat_map(|nlb| nlb.masters.iter().map(move |node| (nlb, node)))
+        nlb.flat_map(|nlb| nlb.control_plane_nodes.iter().map(move |node| (nlb, node)))
             .filter(|(nlb, node)| self.target(nlb, node) == Target::Healthy)
             .map(|(_, node)| node.clone())
             .collect()
@@ -109,7 +109,7 @@ impl World {
         if !matches!(nlb.registered.get(node), Some(Registration::Since(_))) {
             nlb.registered
                 .insert(node.clone(), Registration::Since(now));
-            self.led_to(node);
+            self.forwarded_to(node);
         }
     }
 

@@ -6,12 +6,11 @@ use std::{
 };
 
 use quorate_plan::{
-    Missing, NodeName, Seen,
+    Missing, NodeName, Seen, dry_run,
     observation::{
-        ApiView, EndpointAnswer, EndpointSight, EtcdData, EtcdView, HostFacts, HostReport,
+        ApiView, EndpointAnswer, EndpointView, EtcdData, EtcdView, HostFacts, HostReport,
         HostsLine, Machine, Member, Power, StaticPod, Unit, Workload,
     },
-    rehearsal,
 };
 
 use super::{
@@ -36,7 +35,7 @@ impl World {
             )),
             (Power::Running, _) => Seen::now(self.host_report(node)),
             (Power::Absent, _) => Seen::now(HostReport {
-                facts: HostFacts::blank(node),
+                facts: HostFacts::empty(node),
                 etcd: Seen::now(None),
                 api: Seen::now(None),
             }),
@@ -79,7 +78,7 @@ impl World {
             manifests: Seen::now(disk.manifests.clone()),
             static_pods: Seen::now(static_pods(machine)),
             manifest_faults: Seen::now(BTreeMap::new()),
-            rehearsed: Seen::now(disk.rehearsed.clone()),
+            rendered: Seen::now(disk.rendered.clone()),
             kubeconfigs: Seen::now(disk.kubeconfigs.clone()),
             etcd_data: Seen::now(EtcdData {
                 wal: disk.etcd.is_some(),
@@ -88,14 +87,14 @@ impl World {
             etcd_free_bytes: Seen::now(machine.hardware.etcd_free_bytes),
             held_mounts: Seen::now(machine.hardware.held_mounts.clone()),
             etcd_volume: Seen::now(super::volume::told(machine)),
-            founding: Seen::now(disk.founding.clone()),
+            bootstrap: Seen::now(disk.bootstrap.clone()),
             balancer: Seen::now(disk.balancer.clone().map(|mut balancer| {
                 balancer.up = self.up(node);
                 balancer.active = machine.active("quorate-lb");
                 balancer
             })),
-            endpoint: Seen::now(Some(self.endpoint_sight(node))),
-            dns: Seen::now(self.dns.map(|dns| self.dns_sight(node, dns))),
+            endpoint: Seen::now(Some(self.endpoint_view(node))),
+            dns: Seen::now(self.dns.map(|dns| self.dns_view(node, dns))),
             listening: Seen::now(listening(machine)),
             conversion: Seen::now(self.conversion_of(node)),
             maintenance: Seen::now(disk.maintenance.clone()),
@@ -132,16 +131,16 @@ impl World {
         }
     }
 
-    fn endpoint_sight(&self, node: &NodeName) -> EndpointSight {
-        EndpointSight {
+    fn endpoint_view(&self, node: &NodeName) -> EndpointView {
+        EndpointView {
             resolves: self.resolved(node),
             answer: match self
                 .through_endpoint(node)
-                .and_then(|master| self.readyz(&master))
+                .and_then(|control_plane_node| self.readyz(&control_plane_node))
             {
                 // Without a certificate authority to verify it, the server could be any process.
                 Some(_) if self.machine(node).disk.pki.cluster_ca.is_none() => {
-                    EndpointAnswer::Somebody
+                    EndpointAnswer::Unverified
                 }
                 Some(readyz) => EndpointAnswer::Apiserver(readyz),
                 None => EndpointAnswer::Nobody,
@@ -157,7 +156,7 @@ impl World {
     }
 
     /// Cluster DNS responds where kube-proxy runs, once CoreDNS has a ready node to run on.
-    fn dns_sight(&self, node: &NodeName, dns: IpAddr) -> BTreeSet<IpAddr> {
+    fn dns_view(&self, node: &NodeName, dns: IpAddr) -> BTreeSet<IpAddr> {
         let machine = self.machine(node);
         let answers = machine.active("kubelet")
             && self.clusters.values().any(|cluster| {
@@ -207,8 +206,8 @@ impl World {
             fsync_p99_ms: Seen::now(hardware.fsync_p99_ms),
             active_peers: if cluster.leader == Some(member) {
                 let others = self.participants(id).into_iter();
-                let heard = others.filter(|(host, _)| host != node && self.peers(node, host));
-                Seen::now(heard.map(|(_, member)| member).collect())
+                let received = others.filter(|(host, _)| host != node && self.peers(node, host));
+                Seen::now(received.map(|(_, member)| member).collect())
             } else {
                 Seen::Unknown(Missing::unreadable(
                     "who is active",
@@ -334,7 +333,7 @@ fn workloads(kube: &Kube) -> BTreeMap<String, Workload> {
 }
 
 fn static_pods(machine: &Host) -> BTreeMap<String, StaticPod> {
-    let components = rehearsal::FILES.iter().map(|name| (*name).to_owned());
+    let components = dry_run::FILES.iter().map(|name| (*name).to_owned());
     let with_manifest = components.filter(|name| machine.disk.manifests.contains_key(name));
     with_manifest
         .map(|name| {

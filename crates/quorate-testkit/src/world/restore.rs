@@ -168,7 +168,7 @@ impl Effect for state::RestoreInstalled {
             member: own,
             index: 0,
         });
-        disk.aside.extend(previous);
+        disk.archived.extend(previous);
         disk.manifests.entry("etcd".into()).or_insert(manifest);
         world.record(node, restore, RestorePhase::Installed, true)
     }

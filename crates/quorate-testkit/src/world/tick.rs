@@ -164,7 +164,7 @@ impl World {
         let disk = if manifest.flag("initial-cluster-state") == Some("existing") {
             self.joins(node, &own_url, initial)?
         } else {
-            self.founds(node, &own_url, initial)?
+            self.bootstrap_cluster(node, &own_url, initial)?
         };
         self.machine_mut(node).disk.etcd = Some(disk);
         Ok(())
@@ -202,7 +202,7 @@ impl World {
     }
 
     /// Bootstraps a new cluster of static members. Each member computes the same IDs by itself. The first one that starts creates the cluster.
-    fn founds(
+    fn bootstrap_cluster(
         &mut self,
         node: &NodeName,
         own_url: &str,
@@ -219,7 +219,7 @@ impl World {
             members: entries(initial)
                 .into_iter()
                 .map(|(name, url)| {
-                    let founder = RaftMember {
+                    let initial_member = RaftMember {
                         name,
                         peer_url: url.clone(),
                         client_url: None,
@@ -227,7 +227,7 @@ impl World {
                         confirmed: 0,
                         connected: 0,
                     };
-                    (member(&url), founder)
+                    (member(&url), initial_member)
                 })
                 .collect(),
             ..EtcdCluster::default()
@@ -396,7 +396,7 @@ impl World {
                     ready.contains(node).then(|| node.clone())
                 }
                 Some(server) if runs => self
-                    .master_at(node, server)
+                    .control_plane_node_at(node, server)
                     .or_else(|| self.through_endpoint(node)),
                 _ => None,
             };

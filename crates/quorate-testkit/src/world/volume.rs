@@ -21,7 +21,7 @@ pub struct Volume {
     /// The member's data on it while the volume does not serve as etcd's data directory. Otherwise the data is [`super::machine::Disk::etcd`].
     pub data: Option<EtcdDisk>,
     /// Archived data on it.
-    pub aside: Vec<EtcdDisk>,
+    pub archived: Vec<EtcdDisk>,
 }
 
 /// The contents of a block device.
@@ -86,7 +86,7 @@ impl World {
         }
         volume.holds = Holds::Ours;
         volume.mark = mark;
-        volume.aside.extend(volume.data.take());
+        volume.archived.extend(volume.data.take());
         machine.disk.volume_in_place = true;
         Ok(())
     }

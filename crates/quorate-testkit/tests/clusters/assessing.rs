@@ -87,13 +87,13 @@ fn absent() {
 }
 
 #[test]
-fn one_master_down() {
+fn one_control_plane_node_down() {
     let said = after(|world| world.power_off(&node("cp-1")));
     quorate_golden(&said, "one-master-down");
 }
 
 #[test]
-fn two_masters_down() {
+fn two_control_plane_nodes_down() {
     let said = after(|world| {
         world.power_off(&node("cp-1"));
         world.power_off(&node("cp-2"));
@@ -158,7 +158,7 @@ fn nobody_could_be_seen() {
         );
     }
     let assessment = assess(&intent, &seen);
-    assert_eq!(assessment.health, Health::Unseen);
+    assert_eq!(assessment.health, Health::Unknown);
     assert_eq!(assessment.tolerance, None, "what was not seen is not known");
     quorate_golden(&render::assessment(&assessment), "unseen");
 }
@@ -224,8 +224,8 @@ fn records_from_before_there_were_these_facts() {
             .unwrap()
             .remove("staticPods")
             .expect("it is told");
-        let sight = &mut facts["endpoint"]["known"]["value"];
-        sight
+        let endpoint_view = &mut facts["endpoint"]["known"]["value"];
+        endpoint_view
             .as_object_mut()
             .unwrap()
             .remove("hostsLines")

@@ -3,12 +3,12 @@
 mod of_runs;
 
 use quorate_plan::{
-    Event, Fence, Goal, Intent, NodeName, adopted::Adopted, event::Verdict, intent::Landmark,
+    Event, Fence, Goal, Intent, NodeName, adopted::Adopted, event::Verdict, intent::Checkpoint,
     spec::BringUp,
 };
 use quorate_testkit::{
     World,
-    conform::{Departed, Followed, Left, follow},
+    conform::{Diverged, Followed, Left, follow},
     drive::{Run, apply, apply_until_done},
     fixture::{Cluster, node, operator},
     memory::{Fault, Script, Shared},
@@ -44,9 +44,9 @@ fn after(name: &'static str, before: Cluster, then: Cluster) -> Situation {
 }
 
 /// An existing cluster with one control-plane node, like the one that the check constructs from a plan, and the goal to convert it.
-fn somebody_elses(adopted: Option<&str>) -> Situation {
+fn existing_cluster(adopted: Option<&str>) -> Situation {
     let one = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         workers: 2,
         balancers: 0,
         bring_up: BringUp::OneByOne,
@@ -55,17 +55,22 @@ fn somebody_elses(adopted: Option<&str>) -> Situation {
         ..Cluster::default()
     };
     let three = Cluster {
-        masters: 3,
+        control_plane_nodes: 3,
         balancers: 1,
         ..one
     };
     let mut situation = after("a conversion", one, three);
-    situation.world.somebody_elses();
+    situation.world.existing_cluster();
     if let Some(text) = adopted {
         let adopted = Adopted::read(text, Some(KUBELET)).expect("it is kubeadm's");
-        let master = node("cp-1");
-        situation.world.was_made_with(&master, &adopted);
-        let certificates = &mut situation.world.machine_mut(&master).disk.pki.certificates;
+        let control_plane_node = node("cp-1");
+        situation.world.was_made_with(&control_plane_node, &adopted);
+        let certificates = &mut situation
+            .world
+            .machine_mut(&control_plane_node)
+            .disk
+            .pki
+            .certificates;
         let serving = certificates
             .get_mut("pki/apiserver.crt")
             .expect("it serves");
@@ -97,7 +102,7 @@ fn situations() -> Vec<Situation> {
         ..Cluster::default()
     };
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..Cluster::default()
     };
     vec![
@@ -105,8 +110,8 @@ fn situations() -> Vec<Situation> {
         fresh("one by one", one_by_one),
         after("one to three", single, Cluster::default()),
         after("a worker", Cluster::default(), together),
-        somebody_elses(None),
-        somebody_elses(Some(NAMED)),
+        existing_cluster(None),
+        existing_cluster(Some(NAMED)),
     ]
 }
 
@@ -118,7 +123,7 @@ fn begins(situation: &Situation) -> Left {
 }
 
 fn followed(events: &[Event], before: &Left, at: &str) -> Followed {
-    follow(events, before).unwrap_or_else(|departed| panic!("{at}: {departed}"))
+    follow(events, before).unwrap_or_else(|diverged| panic!("{at}: {diverged}"))
 }
 
 async fn run(situation: &Situation, script: Script) -> (Shared, Run) {
@@ -170,7 +175,7 @@ async fn journals_of_killed_runs_and_of_those_that_go_on_are_followed() {
 /// The plan does not show that a worker is skipped. The accepted risk in the intent does.
 #[tokio::test(start_paused = true)]
 async fn a_conversion_without_a_worker_is_followed() {
-    let mut situation = somebody_elses(None);
+    let mut situation = existing_cluster(None);
     situation.world.power_off(&node("w-2"));
     situation.world.settle();
     let accepted = "worker-unreachable=w-2"
@@ -191,8 +196,8 @@ fn as_it_was_found(world: &mut World, node: &NodeName) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn masters_that_come_to_share_an_address_are_followed() {
-    let mut situation = somebody_elses(Some(NAMED));
+async fn control_plane_nodes_that_come_to_share_an_address_are_followed() {
+    let mut situation = existing_cluster(Some(NAMED));
     let three = Cluster {
         workers: 2,
         balancers: 0,
@@ -213,7 +218,7 @@ async fn masters_that_come_to_share_an_address_are_followed() {
         as_it_was_found(&mut situation.world, node);
     }
     let paused = Goal::Convert {
-        pause_after: Some(Landmark::Certificate),
+        pause_after: Some(Checkpoint::Certificate),
     };
     let part = Intent {
         goal: paused,
@@ -280,7 +285,7 @@ async fn what_hosts_finish_some_runs_later_is_known() {
 /// A host was executing the last step when the first run was killed. The second run planned that step, and found it satisfied when it was next.
 #[tokio::test(start_paused = true)]
 async fn a_run_has_nothing_left_to_do_when_hosts_have_finished() {
-    let situation = somebody_elses(None);
+    let situation = existing_cluster(None);
     let mut events = run(&situation, Script::none()).await.1.events;
     events.truncate(begun(&events, "cluster DNS runs on two nodes") + 1);
     let left = followed(&events, &begins(&situation), "the first").left;
@@ -293,8 +298,8 @@ async fn a_run_has_nothing_left_to_do_when_hosts_have_finished() {
         worlds: vec![left.worlds[0].clone()],
         in_hand: Vec::new(),
     };
-    let departed = follow(&second, &nothing_in_hand).expect_err("nobody did it");
-    assert!(departed.what.contains("done, and yet"), "{departed}");
+    let diverged = follow(&second, &nothing_in_hand).expect_err("nobody did it");
+    assert!(diverged.what.contains("done, and yet"), "{diverged}");
 }
 
 /// The events of a complete run from one control-plane node to three.
@@ -306,7 +311,7 @@ async fn told() -> Vec<Event> {
 fn departs(events: &[Event], words: &str) {
     match follow(events, &Left::default()) {
         Ok(_) => panic!("it was followed, and should not be: {words}"),
-        Err(Departed { what, .. }) => {
+        Err(Diverged { what, .. }) => {
             assert!(what.contains(words), "expected `{words}`, seen `{what}`");
         }
     }
@@ -354,7 +359,7 @@ async fn an_effect_that_was_not_approved_is_none_of_a_run() {
     match follow(&events, &before) {
         Ok(_) => panic!("it was followed"),
         // The planner does not return such a plan, so the check rejects the journal before any effect.
-        Err(departed) => assert!(departed.event <= at, "{departed}"),
+        Err(diverged) => assert!(diverged.event <= at, "{diverged}"),
     }
 }
 
@@ -391,6 +396,6 @@ async fn a_token_lower_than_one_seen_before_is_taken_by_no_run() {
     }
     match follow(&events, &left) {
         Ok(_) => panic!("it was followed"),
-        Err(departed) => assert!(departed.what.contains("lower than"), "{departed}"),
+        Err(diverged) => assert!(diverged.what.contains("lower than"), "{diverged}"),
     }
 }

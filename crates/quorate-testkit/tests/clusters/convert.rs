@@ -6,8 +6,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 use quorate_plan::{
     Goal, HostState, Intent, Observation, Refusal, Seen,
     event::Verdict,
-    intent::Landmark,
-    observation::{Arguments, Caller, HostConversion},
+    intent::Checkpoint,
+    observation::{Arguments, ConnectedClient, HostConversion},
     plan,
     spec::BringUp,
     step::{Ensure, Place},
@@ -32,7 +32,7 @@ fn cluster(dns: bool) -> Cluster {
     }
 }
 
-fn converts(dns: bool, pause_after: Option<Landmark>) -> Intent {
+fn converts(dns: bool, pause_after: Option<Checkpoint>) -> Intent {
     Intent {
         goal: Goal::Convert { pause_after },
         ..cluster(dns).intent()
@@ -42,20 +42,20 @@ fn converts(dns: bool, pause_after: Option<Landmark>) -> Intent {
 /// All clients use the endpoint, and no node has joined yet.
 async fn before_the_joins(dns: bool) -> Observation {
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..cluster(false)
     };
     let shared = Shared::new(World::new(&single.spec()));
     let run = apply(&shared, &single.intent(), operator(1), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.change(|world| {
-        world.somebody_elses();
+        world.existing_cluster();
         world.know(&cluster(dns).spec());
         if dns {
             world.resolves = [address("10.0.0.11")].into();
         }
     });
-    let led = converts(dns, Some(Landmark::Kubeconfigs));
+    let led = converts(dns, Some(Checkpoint::Kubeconfigs));
     let run = apply(&shared, &led, operator(2), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.change(|world| world.observe(&led))
@@ -79,53 +79,58 @@ fn told<'a>(seen: &'a mut Observation, host: &str) -> &'a mut HostConversion {
 
 /// Adds a client that is connected to the old address on the control-plane node, and whose process is unknown.
 fn comes(seen: &mut Observation, from: &str) {
-    let caller = Caller {
+    let client = ConnectedClient {
         to: (address("10.0.0.11"), 6443).into(),
         from: address(from),
         process: None,
     };
     let own = told(seen, "cp-1");
-    let mut callers: BTreeSet<Caller> = own.callers.get().expect("it looked").clone();
-    callers.insert(caller);
-    own.callers = Seen::now(callers);
+    let mut connected_clients: BTreeSet<ConnectedClient> =
+        own.connected_clients.get().expect("it looked").clone();
+    connected_clients.insert(client);
+    own.connected_clients = Seen::now(connected_clients);
 }
 
-fn stragglers(dns: bool, seen: &Observation) -> String {
+fn remaining_clients(dns: bool, seen: &Observation) -> String {
     let planning = plan(&converts(dns, None), seen);
-    let callers = planning.refused.iter().flat_map(|refusal| match refusal {
-        Refusal::OldAddressInUse { callers, .. } => callers,
+    let connected_clients = planning.refused.iter().flat_map(|refusal| match refusal {
+        Refusal::OldAddressInUse {
+            connected_clients, ..
+        } => connected_clients,
         other => panic!("{other}"),
     });
-    let from: Vec<String> = callers.map(|caller| caller.from.to_string()).collect();
+    let from: Vec<String> = connected_clients
+        .map(|client| client.from.to_string())
+        .collect();
     from.join(" ")
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_balancer_is_no_straggler_and_its_neighbour_is() {
+async fn a_balancer_is_no_remaining_client_and_its_neighbour_is() {
     let mut seen = before_the_joins(false).await;
-    assert_eq!(stragglers(false, &seen), "");
+    assert_eq!(remaining_clients(false, &seen), "");
     // The address of the load balancer, to which the endpoint's name resolves in this world.
     comes(&mut seen, "10.0.0.250");
-    assert_eq!(stragglers(false, &seen), "");
+    assert_eq!(remaining_clients(false, &seen), "");
     comes(&mut seen, "10.0.0.249");
-    assert_eq!(stragglers(false, &seen), "10.0.0.249");
+    assert_eq!(remaining_clients(false, &seen), "10.0.0.249");
 }
 
 /// If the endpoint's name resolves to the control-plane node itself, the node's own address does not show which name a client uses.
 #[tokio::test(start_paused = true)]
 async fn by_records_alone_everybody_is_told() {
     let mut seen = before_the_joins(true).await;
-    assert_eq!(stragglers(true, &seen), "");
+    assert_eq!(remaining_clients(true, &seen), "");
     comes(&mut seen, "10.0.0.11");
     comes(&mut seen, "10.0.0.249");
-    assert_eq!(stragglers(true, &seen), "10.0.0.11 10.0.0.249");
+    assert_eq!(remaining_clients(true, &seen), "10.0.0.11 10.0.0.249");
 }
 
 /// If a run was killed after it had written a file and before it restarted the process that reads it, the next one restarts the process.
 #[tokio::test(start_paused = true)]
-async fn a_process_that_began_before_its_kubeconfig_begins_anew() {
+async fn a_process_that_began_before_its_kubeconfig_restarts() {
     let open = |seen: &Observation| {
-        let planning = plan(&converts(true, Some(Landmark::Kubeconfigs)), seen);
+        let planning = plan(&converts(true, Some(Checkpoint::Kubeconfigs)), seen);
         assert_eq!(planning.refused, []);
         let stages = planning.plan.stages.iter();
         stages.map(|stage| stage.title.clone()).collect::<Vec<_>>()
@@ -149,14 +154,14 @@ async fn a_process_that_began_before_its_kubeconfig_begins_anew() {
 /// have the arguments `others`.
 async fn converted(told: &[&str], others: &[&str]) -> (Shared, String) {
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..cluster(false)
     };
     let shared = Shared::new(World::new(&single.spec()));
     let run = apply(&shared, &single.intent(), operator(1), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.change(|world| {
-        world.somebody_elses();
+        world.existing_cluster();
         world.know(&cluster(false).spec());
         for (host, arguments) in [("cp-1", told), ("cp-2", others), ("cp-3", others)] {
             let own = Arguments::read(arguments.iter().copied());
@@ -169,7 +174,7 @@ async fn converted(told: &[&str], others: &[&str]) -> (Shared, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_masters_kubelets_are_told_what_the_first_ones_was() {
+async fn new_control_plane_nodes_kubelets_are_told_what_the_first_ones_was() {
     let told = [
         "--cloud-provider=external",
         "--node-ip=10.0.0.11",
@@ -203,14 +208,14 @@ async fn a_kubelet_that_would_differ_does_not_join() {
 /// An existing cluster with one control-plane node, and the intent to convert it to `wanted`.
 async fn existing(wanted: Cluster) -> (Shared, Intent) {
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..cluster(false)
     };
     let shared = Shared::new(World::new(&single.spec()));
     let run = apply(&shared, &single.intent(), operator(1), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.change(|world| {
-        world.somebody_elses();
+        world.existing_cluster();
         world.know(&wanted.spec());
     });
     let intent = Intent {
@@ -274,7 +279,7 @@ async fn a_rollback_keeps_a_shared_address_that_the_original_name_resolves_to() 
     };
     let (shared, mut intent) = existing(wanted).await;
     intent.goal = Goal::Convert {
-        pause_after: Some(Landmark::Certificate),
+        pause_after: Some(Checkpoint::Certificate),
     };
     let run = apply(&shared, &intent, operator(2), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());

@@ -34,9 +34,9 @@ const TOLD: &str = "api.demo.internal:6443 (10.0.0.250) does not respond to cp-1
                     configure the load balancer at that address to forward to cp-1 (10.0.0.11:6443), cp-2 (10.0.0.12:6443), cp-3 (10.0.0.13:6443)";
 
 #[tokio::test(start_paused = true)]
-async fn whoever_registers_the_masters_meanwhile_is_waited_for() {
+async fn whoever_registers_the_control_plane_nodes_meanwhile_is_waited_for() {
     let shared = silent();
-    let mended = async {
+    let healed = async {
         while shared.world().ready().len() < 3 {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -44,7 +44,7 @@ async fn whoever_registers_the_masters_meanwhile_is_waited_for() {
         shared.change(|world| world.users_balancer = true);
     };
     let intent = cluster().intent();
-    let (run, ()) = tokio::join!(apply(&shared, &intent, operator(1), Script::none()), mended);
+    let (run, ()) = tokio::join!(apply(&shared, &intent, operator(1), Script::none()), healed);
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     assert_eq!(shared.violations(), Vec::<String>::new());
 }
@@ -87,12 +87,12 @@ fn hears(seen: &mut Observation, name: &str, answer: EndpointAnswer) {
         Some(Seen::Unknown(_)) | None => panic!("{name} was not seen"),
     };
     let Seen::Known {
-        value: Some(sight), ..
+        value: Some(view), ..
     } = &mut facts.endpoint
     else {
         panic!("{name} did not look");
     };
-    sight.answer = answer;
+    view.answer = answer;
 }
 
 /// The nodes that get no response from the endpoint, according to the refusal.
@@ -109,14 +109,14 @@ fn silent_from(seen: &Observation) -> String {
 /// since some load balancers do not forward a host's connections back to itself.
 #[tokio::test(start_paused = true)]
 async fn who_is_believed_about_the_endpoint() {
-    use EndpointAnswer::{Nobody, Somebody};
+    use EndpointAnswer::{Nobody, Unverified};
     let mut seen = before_the_worker().await;
     let first = plan(&cluster().intent(), &seen).plan.stages;
     assert_eq!(first[0].title, "Join the workers");
     assert_eq!(silent_from(&seen), "", "it leads to the masters");
     hears(&mut seen, "w-1", Nobody);
     assert_eq!(silent_from(&seen), "w-1");
-    hears(&mut seen, "w-1", Somebody);
+    hears(&mut seen, "w-1", Unverified);
     hears(&mut seen, "cp-1", Nobody);
     hears(&mut seen, "cp-2", Nobody);
     assert_eq!(silent_from(&seen), "", "cp-3 is answered");

@@ -62,7 +62,7 @@ async fn it_is_taken_over_and_a_node_is_replaced() {
     for run in [run, replaced] {
         let followed = follow(&run.events, &left);
         left = followed
-            .unwrap_or_else(|departed| panic!("{departed}"))
+            .unwrap_or_else(|diverged| panic!("{diverged}"))
             .left;
     }
     shared.rest().await;
@@ -81,7 +81,7 @@ async fn its_dead_first_node_is_replaced_by_another_host() {
         ..cluster()
     };
     let mut intent = swapped.intent();
-    intent.retired.insert(
+    intent.removed_from_spec.insert(
         node("cp-1"),
         cluster().spec().control_plane[&node("cp-1")].clone(),
     );
@@ -95,7 +95,7 @@ async fn its_dead_first_node_is_replaced_by_another_host() {
     intent.goal = Goal::replace(&intent, node("cp-1"), Some(node("cp-4")), &seen).unwrap();
     let run = apply(&shared, &intent, operator(4), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
-    follow(&run.events, &Left::default()).unwrap_or_else(|departed| panic!("{departed}"));
+    follow(&run.events, &Left::default()).unwrap_or_else(|diverged| panic!("{diverged}"));
 }
 
 /// `kubeadm init` runs both pods of cluster DNS on its node. Their journals alone explain why the second run moves one of them.
@@ -119,7 +119,7 @@ async fn its_cluster_dns_is_spread() {
         );
         let followed = follow(&run.events, &left);
         left = followed
-            .unwrap_or_else(|departed| panic!("{departed}"))
+            .unwrap_or_else(|diverged| panic!("{diverged}"))
             .left;
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_exec::{Hosts as _, carried, consider, fence};
+use quorate_exec::{Hosts as _, consider, fence, relayed};
 use quorate_plan::{
     Claim, Goal, HostState, Intent, Observation, Request, Seen, Spec,
     observation::Fencing,
@@ -108,7 +108,7 @@ async fn a_request_for_five_hundred_hosts_fits_a_frame() {
             sealed: Vec::new(),
             receipt: None,
             accepted: wanted.accepted.clone(),
-            testimony: seen.testimony(&wanted.spec, None, [ensure]),
+            peer_observations: seen.peer_observations(&wanted.spec, None, [ensure]),
         }))
     };
     let most = FRAME_BYTES_MAX as usize / 4 * 3;
@@ -166,7 +166,7 @@ async fn five_hundred_hosts_get_a_replacement_and_the_rounds_of_a_playbook() {
     };
     let run = apply(&shared, &replace, operator(2), Script::none()).await;
     assert_eq!(run.text(), "done");
-    assert_eq!(shared.world().machine(&node("cp-3")).disk.aside.len(), 1);
+    assert_eq!(shared.world().machine(&node("cp-3")).disk.archived.len(), 1);
     shared.rest().await;
 
     wanted.spec = large(496);
@@ -176,7 +176,7 @@ async fn five_hundred_hosts_get_a_replacement_and_the_rounds_of_a_playbook() {
     let held = fence::take(&seams.hosts, &seen, &wanted, &planning.plan, &operator(3))
         .await
         .unwrap();
-    while let Some(round) = carried::next(&seams, held.claim()).await.unwrap() {
+    while let Some(round) = relayed::next(&seams, held.claim()).await.unwrap() {
         assert!(!round.asked.is_empty());
         for one in &round.asked {
             let relayed = round.whole(one);
@@ -207,13 +207,13 @@ async fn five_hundred_hosts_are_ready_for_a_conversion() {
         })
     };
     let mut world = running(&with_workers(Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         balancers: 0,
         ..three
     }))
     .await
     .world();
-    world.somebody_elses();
+    world.existing_cluster();
     let wanted = Intent {
         goal: Goal::Convert { pause_after: None },
         ..with_workers(three)

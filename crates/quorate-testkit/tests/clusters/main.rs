@@ -1,7 +1,6 @@
 //! Plans and complete runs on the simulated cluster. They share one program, because each program compiles the runner again, optimised.
 
 mod assessing;
-mod carried;
 mod conformance;
 mod convert;
 mod endpoint;
@@ -12,6 +11,7 @@ mod nlb;
 mod plans;
 mod preflight;
 mod reboot;
+mod relayed;
 mod remove_worker;
 mod renewing;
 mod restore;

@@ -13,7 +13,7 @@ use quorate_testkit::{
     fixture::{Cluster, node},
     render,
     rng::Rng,
-    walk::{act, founded_by, lanes, request, take, turns},
+    walk::{act, bootstrapped_by, lanes, request, take, turns},
     world::ActError,
 };
 
@@ -84,7 +84,7 @@ fn replaces(name: &str) -> impl FnOnce(&Intent, &Observation) -> Goal {
 }
 
 /// Situations in which a host is re-created under the same name: most steps have to be executed again for it.
-fn anew() -> Vec<(&'static str, World, Intent)> {
+fn recreated() -> Vec<(&'static str, World, Intent)> {
     let cluster = Cluster {
         local: false,
         ..Cluster::default()
@@ -97,14 +97,14 @@ fn anew() -> Vec<(&'static str, World, Intent)> {
     let mut emptied = healthy.clone();
     emptied.lose_etcd_data(&node("cp-3"));
     emptied.settle();
-    let foundings = [
+    let bootstraps = [
         ("late-founder", &["cp-1", "cp-2"][..], &["cp-3"][..]),
         ("late-first-founder", &["cp-2", "cp-3"], &["cp-1"]),
         ("founding-again", &["cp-2"], &["cp-1", "cp-3"]),
     ]
     .map(|(situation, started, lost)| {
         let started: Vec<NodeName> = started.iter().map(|name| node(name)).collect();
-        let mut world = founded_by(&cluster.intent(), &started);
+        let mut world = bootstrapped_by(&cluster.intent(), &started);
         for name in lost {
             world.lose_disk(&node(name));
         }
@@ -122,7 +122,7 @@ fn anew() -> Vec<(&'static str, World, Intent)> {
         let intent = wants(&world, cluster.intent(), replaces(name));
         (situation, world, intent)
     })
-    .chain(foundings)
+    .chain(bootstraps)
     .collect()
 }
 
@@ -222,7 +222,7 @@ fn situations() -> Vec<(&'static str, World, Intent)> {
         ..together
     };
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..together
     };
     let with_worker = Cluster {
@@ -251,11 +251,11 @@ fn situations() -> Vec<(&'static str, World, Intent)> {
         ..together
     };
     let shared_single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..shared
     };
     let shared_five = Cluster {
-        masters: 5,
+        control_plane_nodes: 5,
         ..shared
     };
     let shared_swapped = Cluster {
@@ -268,7 +268,7 @@ fn situations() -> Vec<(&'static str, World, Intent)> {
         ..one_by_one
     };
     let five = Cluster {
-        masters: 5,
+        control_plane_nodes: 5,
         ..together
     };
     let swapped = Cluster {
@@ -344,7 +344,7 @@ fn situations() -> Vec<(&'static str, World, Intent)> {
 
 #[test]
 fn plans_read_like_this() {
-    for (name, world, intent) in situations().into_iter().chain(anew()) {
+    for (name, world, intent) in situations().into_iter().chain(recreated()) {
         let text = render::plan(&planned(&intent, &world));
         golden::check(&format!("plans/{name}.txt"), &text);
     }
@@ -352,9 +352,9 @@ fn plans_read_like_this() {
 
 /// If an initial member loses its data before its guard is installed, it may return as a voter that does not remember what it had confirmed.
 #[test]
-fn nobody_is_led_to_a_master_before_its_guard() {
+fn no_traffic_reaches_a_control_plane_node_before_its_guard() {
     let mut led = 0;
-    for (name, world, intent) in situations().into_iter().chain(anew()) {
+    for (name, world, intent) in situations().into_iter().chain(recreated()) {
         let plan = planned(&intent, &world);
         let marked = |node: &NodeName| world.machine(node).disk.marker.is_some();
         let mut guarded: BTreeSet<NodeName> = world
@@ -398,7 +398,7 @@ fn after_any_prefix_planning_gives_exactly_the_rest() {
         for done in 0..=turns.len() {
             let rest = planned(&intent, &world);
             rest.rest_of(&approved)
-                .unwrap_or_else(|departure| panic!("{name} after {done} steps: {departure}"));
+                .unwrap_or_else(|plan_change| panic!("{name} after {done} steps: {plan_change}"));
             let taken: Vec<_> = turns[..done].iter().map(|(step, _)| *step).collect();
             let seen = world.observe(&intent);
             let expected: Vec<_> = approved
@@ -443,7 +443,7 @@ fn stood_by_itself(step: &Step, seen: &Observation) -> bool {
                 | HostState::EndpointRemoved(_)
         )
     );
-    may && stands(step, seen)
+    may && is_satisfied(step, seen)
 }
 
 /// Steps whose end state may not last: the host gets it back when it is re-created, loses it when it leaves, or is stopped and cannot be observed any
@@ -465,7 +465,7 @@ fn takes_away(step: &Step) -> bool {
     )
 }
 
-fn stands(step: &Step, seen: &Observation) -> bool {
+fn is_satisfied(step: &Step, seen: &Observation) -> bool {
     matches!(step.status(seen), Status::Reached(_))
 }
 
@@ -473,7 +473,7 @@ fn stands(step: &Step, seen: &Observation) -> bool {
 /// interrupted.
 #[test]
 fn after_any_order_within_stages_planning_gives_the_rest() {
-    for (name, world, intent) in situations().into_iter().chain(anew()) {
+    for (name, world, intent) in situations().into_iter().chain(recreated()) {
         for seed in 0..3 {
             any_order(name, world.clone(), &intent, seed);
         }
@@ -499,16 +499,19 @@ fn any_order(name: &str, mut world: World, intent: &Intent, seed: u64) {
             }
             let rest = planned(intent, &world);
             rest.rest_of(&approved)
-                .unwrap_or_else(|departure| panic!("{at}: {departure}"));
+                .unwrap_or_else(|plan_change| panic!("{at}: {plan_change}"));
             let seen = world.observe(intent);
             // A re-created host gets back what such a step removed. The step is not executed again.
             let done = |step: &Step| takes_away(step) && taken.contains(&step);
             let open: Vec<_> = approved
                 .steps()
-                .filter(|step| !stands(step, &seen) && !done(step))
+                .filter(|step| !is_satisfied(step, &seen) && !done(step))
                 .collect();
             // Cleanup steps depend on the secrets that the plan transfers, whether or not there is anything to clean up yet.
-            let planned: Vec<_> = rest.steps().filter(|step| !stands(step, &seen)).collect();
+            let planned: Vec<_> = rest
+                .steps()
+                .filter(|step| !is_satisfied(step, &seen))
+                .collect();
             assert_eq!(planned, open, "{at}:\n{}", render::plan(&rest));
         }
     }
@@ -517,7 +520,7 @@ fn any_order(name: &str, mut world: World, intent: &Intent, seed: u64) {
 
 #[test]
 fn every_action_run_twice_changes_nothing_the_second_time() {
-    for (name, mut world, intent) in situations().into_iter().chain(anew()) {
+    for (name, mut world, intent) in situations().into_iter().chain(recreated()) {
         let approved = planned(&intent, &world);
         for (step, change) in turns(&approved) {
             let at = format!("{name}: {}", render::step(step));
@@ -538,7 +541,7 @@ fn every_action_run_twice_changes_nothing_the_second_time() {
             );
             let difference = render::first_difference(&before, &render::lasting(&world));
             assert_eq!(difference, None, "{at}, by an old look");
-            request.testimony = world.observe(&intent);
+            request.peer_observations = world.observe(&intent);
             let again = act(&mut world, &node, &request)
                 .unwrap_or_else(|error| panic!("{at}, again: {error:?}"));
             assert_eq!(again.changed, [], "{at}");

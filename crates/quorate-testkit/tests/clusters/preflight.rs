@@ -386,7 +386,7 @@ fn data_that_is_lost() {
 }
 
 #[test]
-fn hosts_that_are_not_blank() {
+fn hosts_that_are_not_empty() {
     let marker = MemberMark {
         cluster_id: "abc".into(),
         member: "def".parse().expect("an ID"),
@@ -426,7 +426,7 @@ fn hosts_that_are_not_blank() {
     );
     // The same rule applies to a joining node.
     let intent = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..given()
     }
     .intent();
@@ -446,15 +446,15 @@ fn hosts_that_are_not_blank() {
 
 #[test]
 fn authorities_of_others() {
-    let founder = refused(given(), |world, _| {
+    let initial_member = refused(given(), |world, _| {
         world.machine_mut(&node("cp-2")).disk.pki.authority = Some("somebody's".into());
     });
     assert_eq!(
-        founder,
+        initial_member,
         "refused (host-not-empty): cp-2 is to bootstrap the cluster, but has certificate authorities\n"
     );
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..given()
     };
     let mut world = grown(&single.intent());
@@ -484,7 +484,7 @@ fn members_that_the_file_does_not_name() {
     let three = given().intent();
     let world = grown(&three);
     let one = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..given()
     };
     assert_eq!(
@@ -555,14 +555,18 @@ fn a_kernel_that_is_too_old() {
 /// The command line checks the cluster file before it plans, so only other callers of the planner see these refusals.
 #[test]
 fn the_cluster_file_decides_who_is_removed_and_replaced() {
-    let refused = |masters: u8, local: bool, goal: Goal| {
+    let refused = |control_plane_nodes: u8, local: bool, goal: Goal| {
         let five = Cluster {
-            masters: 5,
+            control_plane_nodes: 5,
             local,
             ..Cluster::default()
         };
         let world = grown(&five.intent());
-        let mut intent = Cluster { masters, ..five }.intent_after(&five);
+        let mut intent = Cluster {
+            control_plane_nodes,
+            ..five
+        }
+        .intent_after(&five);
         intent.goal = goal;
         said(&world, &intent)
     };

@@ -65,9 +65,13 @@ async fn one_after_the_other() {
     let mut events = Vec::new();
     let mut watch = |event| {
         let world = shared.world();
-        let masters = ["cp-1", "cp-2", "cp-3"].map(node);
+        let control_plane_nodes = ["cp-1", "cp-2", "cp-3"].map(node);
         let serves = |node: &&NodeName| world.machine(node).serves("etcd");
-        fewest.set(fewest.get().min(masters.iter().filter(serves).count()));
+        fewest.set(
+            fewest
+                .get()
+                .min(control_plane_nodes.iter().filter(serves).count()),
+        );
         events.push(event);
     };
     let stop = StopSignal::new();
@@ -76,7 +80,7 @@ async fn one_after_the_other() {
     assert_eq!(boots(&shared), before.map(|boots| boots + 1));
     assert!(fewest.get() >= 2, "{}", fewest.get());
     assert_eq!(shared.violations(), Vec::<String>::new());
-    follow(&events, &Left::default()).unwrap_or_else(|departed| panic!("{departed}"));
+    follow(&events, &Left::default()).unwrap_or_else(|diverged| panic!("{diverged}"));
     shared.rest().await;
     assert!(approve(&seams, &intent).await.unwrap().is_empty());
 }
@@ -124,5 +128,5 @@ async fn the_start_of_all_machines_is_followed_after_two_runs() {
             .for_each(|(name, ..)| world.power_off(name))
     });
     let start = apply(&shared, &intent, operator(4), Script::none()).await;
-    follow(&start.events, &left).unwrap_or_else(|departed| panic!("{departed}"));
+    follow(&start.events, &left).unwrap_or_else(|diverged| panic!("{diverged}"));
 }

@@ -18,7 +18,7 @@ async fn nothing_is_planned_without_the_api() {
     let mut intent = cluster.intent();
     apply(&shared, &intent, operator(1), Script::none()).await;
     shared.rest().await;
-    intent.retired = std::mem::take(&mut intent.spec.workers);
+    intent.removed_from_spec = std::mem::take(&mut intent.spec.workers);
     intent.goal = Goal::Remove { node: node("w-1") };
     let mut seen = shared.world().observe(&intent);
     assert_eq!(

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeSet,
 };
 
-use quorate_exec::{StopSignal, carried, consider, fence, run};
+use quorate_exec::{StopSignal, consider, fence, relayed, run};
 use quorate_plan::{
     Change, Goal, Intent, NodeName, Plan, event::Verdict, lint::lint, quorum::needed,
 };
@@ -34,12 +34,12 @@ async fn grown(cluster: Cluster) -> (Shared, Intent) {
 /// The number of control-plane nodes whose etcd and API server respond.
 fn serving(shared: &Shared, intent: &Intent) -> usize {
     let world = shared.world();
-    let masters = intent.spec.control_plane.keys();
+    let control_plane_nodes = intent.spec.control_plane.keys();
     let serves = |node: &&NodeName| {
         let machine = world.machine(node);
         machine.serves("etcd") && machine.serves("kube-apiserver")
     };
-    masters.filter(serves).count()
+    control_plane_nodes.filter(serves).count()
 }
 
 fn renewed(shared: &Shared, intent: &Intent) {
@@ -74,31 +74,35 @@ fn interrupted(plan: &Plan) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_master_after_the_other_gets_another_bundle() {
-    for masters in [3, 5] {
+async fn one_control_plane_node_after_the_other_gets_another_bundle() {
+    for control_plane_nodes in [3, 5] {
         let cluster = Cluster {
-            masters,
+            control_plane_nodes,
             workers: 2,
             ..Cluster::default()
         };
         let (shared, intent) = grown(cluster).await;
         let (seams, _handle) = shared.operator(operator(2), Script::none());
         let approved = approve(&seams, &intent).await.unwrap();
-        let names = (1..=masters).map(|n| format!("interrupt cp-{n}"));
+        let names = (1..=control_plane_nodes).map(|n| format!("interrupt cp-{n}"));
         assert_eq!(interrupted(&approved), names.collect::<Vec<_>>());
-        let fewest = Cell::new(usize::from(masters));
+        let fewest = Cell::new(usize::from(control_plane_nodes));
         let mut watch = |_| fewest.set(fewest.get().min(serving(&shared, &intent)));
         let stop = StopSignal::new();
         let verdict = run(&approved, &intent, &seams, &operator(2), &stop, &mut watch).await;
         assert_eq!(verdict, Verdict::Done);
-        assert_eq!(fewest.get(), usize::from(masters) - 1, "one at a time");
+        assert_eq!(
+            fewest.get(),
+            usize::from(control_plane_nodes) - 1,
+            "one at a time"
+        );
         assert_eq!(shared.violations(), Vec::<String>::new());
         renewed(&shared, &intent);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn rounds_of_a_play_interrupt_one_master_at_a_time() {
+async fn rounds_of_a_play_interrupt_one_control_plane_node_at_a_time() {
     let cluster = Cluster {
         workers: 2,
         local: false,
@@ -111,7 +115,7 @@ async fn rounds_of_a_play_interrupt_one_master_at_a_time() {
         .await
         .unwrap();
     let left = RefCell::new(ROUNDS_MAX);
-    while let Some(round) = carried::next(&seams, held.claim()).await.unwrap() {
+    while let Some(round) = relayed::next(&seams, held.claim()).await.unwrap() {
         *left.borrow_mut() -= 1;
         assert!(*left.borrow() > 0, "it never ends");
         for asked in &round.asked {
@@ -150,9 +154,9 @@ async fn no_voter_is_interrupted_while_another_is_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_single_master_and_a_new_host_need_no_permit() {
+async fn a_single_control_plane_node_and_a_new_host_need_no_permit() {
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..Cluster::default()
     };
     let (shared, intent) = grown(single).await;
@@ -208,8 +212,8 @@ async fn certificates_are_renewed_on_one_node_after_the_other() {
         shared.change(|world| {
             let now_s = (world.now_ms / 1000) as i64;
             for number in 1..=3 {
-                let master = world.machine_mut(&node(&format!("cp-{number}")));
-                for certificate in master.disk.pki.certificates.values_mut() {
+                let control_plane_node = world.machine_mut(&node(&format!("cp-{number}")));
+                for certificate in control_plane_node.disk.pki.certificates.values_mut() {
                     certificate.not_after = now_s + days * 86_400;
                 }
             }
@@ -238,7 +242,7 @@ async fn certificates_are_renewed_on_one_node_after_the_other() {
     assert_eq!(left.stages.len(), 2);
     let done = apply(&shared, &intent, operator(4), Script::none()).await;
     assert_eq!(done.verdict, Some(Verdict::Done), "{}", done.text());
-    follow(&done.events, &Left::default()).unwrap_or_else(|departed| panic!("{departed}"));
+    follow(&done.events, &Left::default()).unwrap_or_else(|diverged| panic!("{diverged}"));
     assert!(approve(&seams, &intent).await.unwrap().is_empty());
     assert_eq!(shared.violations(), Vec::<String>::new());
 }

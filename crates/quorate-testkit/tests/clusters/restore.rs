@@ -61,7 +61,7 @@ async fn completes(shared: &Shared, intent: &Intent, case: &str) {
     );
     let converge = Intent {
         goal: Goal::Converge,
-        retired: [].into(),
+        removed_from_spec: [].into(),
         ..intent.clone()
     };
     let seen = world.observe(&converge);
@@ -102,7 +102,7 @@ async fn a_kill_and_a_power_failure_at_every_effect() {
         ..three
     };
     let five = Cluster {
-        masters: 5,
+        control_plane_nodes: 5,
         ..three
     };
     for (before, after, lost) in [
@@ -138,7 +138,7 @@ async fn a_kill_and_a_power_failure_at_every_effect() {
             completes(&shared, &intent, &case).await;
             if lost.is_empty() {
                 assert_eq!(
-                    shared.world().machine(&node("cp-1")).disk.aside.len(),
+                    shared.world().machine(&node("cp-1")).disk.archived.len(),
                     1,
                     "{case}"
                 );

@@ -15,17 +15,17 @@ use quorate_testkit::{
     world::{ActError, etcd::HEALTH_TICKS, machine::Pod},
 };
 
-fn cluster(masters: u8) -> Cluster {
+fn cluster(control_plane_nodes: u8) -> Cluster {
     Cluster {
-        masters,
+        control_plane_nodes,
         local: false,
         ..Cluster::default()
     }
 }
 
 /// A running cluster with that many voters, which bootstrapped in parallel.
-fn voters(masters: u8) -> World {
-    let intent = cluster(masters).intent();
+fn voters(control_plane_nodes: u8) -> World {
+    let intent = cluster(control_plane_nodes).intent();
     let mut world = World::new(&intent.spec);
     let Planning { plan, refused, .. } = plan(&intent, &world.observe(&intent));
     assert_eq!(refused, []);
@@ -147,7 +147,7 @@ fn promoting() {
 /// One voter, and a learner that runs and has caught up.
 fn voter_and_learner() -> (World, Intent) {
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         bring_up: BringUp::OneByOne,
         ..cluster(1)
     };
@@ -201,16 +201,16 @@ fn a_dead_learner_is_promoted_and_takes_the_quorum_with_it() {
     let early = aged(world.observe(&intent), Duration::from_secs(1));
     down(&mut world, 2);
     // A host of Quorate does not promote it: no observation shows that the learner is alive.
-    let asked = |testimony: Observation| Request {
+    let asked = |peer_observations: Observation| Request {
         fence: Fence(1),
         ensure: HostState::Voter(state::Voter {
-            joiner: intent.spec.peer(&cp(2)).expect("a master"),
+            joining_node: intent.spec.peer(&cp(2)).expect("a master"),
         }),
         change: Some(quorate_plan::Change::AddVoter { node: cp(2) }),
         sealed: Vec::new(),
         receipt: None,
         accepted: [].into(),
-        testimony,
+        peer_observations,
     };
     let refused = world.accept(&cp(1), &asked(world.observe(&intent)));
     assert!(
@@ -279,7 +279,7 @@ fn a_removed_member_does_not_come_back() {
 }
 
 #[test]
-fn a_joiner_names_exactly_the_members() {
+fn a_joining_node_names_exactly_the_members() {
     let (mut world, _) = voter_and_learner();
     // Another member is added and removed while the joining one does not run yet. After that, its manifest is permanently wrong.
     world.power_off(&cp(2));
@@ -318,7 +318,7 @@ fn unguarded(world: &mut World) {
 }
 
 #[test]
-fn a_founder_without_its_data_stays_out_while_others_are_reached() {
+fn an_initial_member_without_its_data_stays_out_while_others_are_reached() {
     let mut world = voters(3);
     unguarded(&mut world);
     world.lose_etcd_data(&cp(1));
@@ -333,7 +333,7 @@ fn a_founder_without_its_data_stays_out_while_others_are_reached() {
 }
 
 #[test]
-fn a_founder_without_its_data_founds_again_when_it_is_alone() {
+fn an_initial_member_without_its_data_bootstraps_again_when_it_is_alone() {
     let mut world = voters(3);
     unguarded(&mut world);
     for number in [2, 3] {
@@ -349,7 +349,7 @@ fn a_founder_without_its_data_founds_again_when_it_is_alone() {
 }
 
 #[test]
-fn the_guard_keeps_the_kubelet_from_starting_an_emptied_master() {
+fn the_guard_keeps_the_kubelet_from_starting_an_emptied_control_plane_node() {
     let mut world = voters(3);
     for number in [2, 3] {
         world.power_off(&cp(number));
@@ -375,7 +375,7 @@ fn lost_disks_are_noticed() {
 }
 
 #[test]
-fn founders_wait_for_each_other_and_joiners_for_their_vote() {
+fn initial_members_wait_for_each_other_and_joining_nodes_for_their_vote() {
     let mut world = voters(3);
     for number in 1..=3 {
         world.power_off(&cp(number));
@@ -418,7 +418,7 @@ fn etcds_of_two_authorities_do_not_talk() {
 }
 
 #[test]
-fn a_cut_off_master_serves_nothing_and_comes_back() {
+fn a_cut_off_control_plane_node_serves_nothing_and_comes_back() {
     let mut world = voters(3);
     world.machine_mut(&cp(1)).isolated = true;
     world.settle();
@@ -441,7 +441,7 @@ fn hosts_act_only_for_the_operation_in_force() {
         sealed: Vec::new(),
         receipt: None,
         accepted: [].into(),
-        testimony: world.observe(&intent),
+        peer_observations: world.observe(&intent),
     };
     let (one, two) = (request(1), request(2));
     let failed = |said: Result<_, ActError>| match said {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-mod founding;
+mod bootstrap;
 mod waiting;
 
 use quorate_exec::{StopSignal, run};
@@ -54,7 +54,7 @@ fn one_by_one() -> Situation {
 
 async fn one_to_three() -> Situation {
     let single = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..Cluster::default()
     };
     after("one to three", single, Cluster::default()).await
@@ -91,7 +91,7 @@ async fn swap_for_a_dead_one() -> Situation {
     situation
 }
 
-async fn anew() -> Situation {
+async fn recreated() -> Situation {
     let cluster = Cluster::default();
     let world = grown(cluster).await;
     let intent = cluster.intent();
@@ -140,7 +140,7 @@ async fn a_run_converges_and_a_second_one_has_nothing_to_do() {
         a_worker().await,
         swap("swapped", Cluster::default(), swapped()).await,
         swap_for_a_dead_one().await,
-        anew().await,
+        recreated().await,
     ] {
         let shared = Shared::new(world);
         let run = apply(&shared, &intent, operator(1), Script::none()).await;
@@ -161,12 +161,12 @@ async fn a_run_converges_and_a_second_one_has_nothing_to_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_founding_the_next_operator_reaches_the_same_end() {
+async fn killed_while_bootstrapping_the_next_operator_reaches_the_same_end() {
     killed_at_every_effect(together()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_masters_join_the_next_operator_reaches_the_same_end() {
+async fn killed_while_control_plane_nodes_join_the_next_operator_reaches_the_same_end() {
     killed_at_every_effect(one_by_one()).await;
 }
 
@@ -181,27 +181,28 @@ async fn killed_while_a_worker_joins_the_next_operator_reaches_the_same_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_a_master_is_swapped_the_next_operator_reaches_the_same_end() {
+async fn killed_while_a_control_plane_node_is_swapped_the_next_operator_reaches_the_same_end() {
     killed_at_every_effect(swap("swapped", Cluster::default(), swapped()).await).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn killed_while_five_become_three_the_next_operator_reaches_the_same_end() {
     let five = Cluster {
-        masters: 5,
+        control_plane_nodes: 5,
         ..Cluster::default()
     };
     killed_at_every_effect(swap("five to three", five, Cluster::default()).await).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_a_dead_master_is_replaced_the_next_operator_reaches_the_same_end() {
+async fn killed_while_a_dead_control_plane_node_is_replaced_the_next_operator_reaches_the_same_end()
+{
     killed_at_every_effect(swap_for_a_dead_one().await).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_a_master_is_made_anew_the_next_operator_reaches_the_same_end() {
-    killed_at_every_effect(anew().await).await;
+async fn killed_while_a_control_plane_node_is_recreated_the_next_operator_reaches_the_same_end() {
+    killed_at_every_effect(recreated().await).await;
 }
 
 async fn killed_at_every_effect(situation: Situation) {
@@ -298,7 +299,7 @@ async fn whoever_wakes_after_another_took_over_changes_nothing() {
         well(&shared, &at);
         same(&before, &shared, &at);
         assert!(
-            !matches!(verdict, Verdict::Failed { .. } | Verdict::Unseen { .. }),
+            !matches!(verdict, Verdict::Failed { .. } | Verdict::Unknown { .. }),
             "{at}: {}",
             render::verdict(&verdict)
         );

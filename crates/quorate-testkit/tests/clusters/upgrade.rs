@@ -152,7 +152,7 @@ async fn killed_at_every_effect() {
 #[tokio::test(start_paused = true)]
 async fn the_only_node_continues_without_its_api() {
     let (mut world, intent) = running(Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         ..Cluster::default()
     })
     .await;

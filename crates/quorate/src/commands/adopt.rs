@@ -51,12 +51,13 @@ pub struct Arguments {
     file: PathBuf,
     /// The existing control-plane node: its node name and address. If there are several, repeat the option.
     #[arg(
+        id = "master",
         long = "control-plane-node",
         visible_alias = "master",
         value_name = "NAME=ADDRESS",
         requires = "endpoint"
     )]
-    master: Vec<Host>,
+    control_plane_node: Vec<Host>,
     /// A kubeconfig for the cluster: its API lists the control-plane nodes, the workers and the version. Several files are merged as kubectl merges
     /// those of KUBECONFIG: separate them by colons, or repeat the option.
     #[arg(long, value_name = "KUBECONFIG", conflicts_with_all = ["master", "worker"])]
@@ -113,7 +114,7 @@ impl FromStr for Host {
 /// The nodes of the existing cluster.
 #[derive(Debug, PartialEq, Eq)]
 struct Whose {
-    masters: Vec<Host>,
+    control_plane_nodes: Vec<Host>,
     /// All workers, in order.
     workers: Vec<Host>,
     /// The version of the API server, such as `1.35.4`, if the API was queried. `None`: use the version for which Quorate is built.
@@ -243,7 +244,7 @@ pub async fn run(
             "fix these problems, or accept them with --accept where possible, then run `quorate adopt {file}` again"
         ))),
         Verdict::NotConvertible => Err(Failure::silent(Exit::Refused)),
-        Verdict::Unseen => Err(Failure::silent(Exit::Unseen)),
+        Verdict::Unknown => Err(Failure::silent(Exit::Unknown)),
     }
 }
 
@@ -256,8 +257,8 @@ async fn whose(arguments: &Arguments) -> Result<Option<Whose>, Failure> {
         let context = arguments.context.as_deref();
         return via::ask(&arguments.via, context).await.map(Some);
     }
-    Ok((!arguments.master.is_empty()).then(|| Whose {
-        masters: arguments.master.clone(),
+    Ok((!arguments.control_plane_node.is_empty()).then(|| Whose {
+        control_plane_nodes: arguments.control_plane_node.clone(),
         workers: arguments.worker.clone(),
         kubernetes: None,
         endpoint: None,
@@ -271,7 +272,7 @@ async fn whose(arguments: &Arguments) -> Result<Option<Whose>, Failure> {
 /// If options are missing for a cluster with this many control-plane nodes, or make no sense for it.
 fn endpoint(arguments: &Arguments, whose: &Whose) -> Result<String, Failure> {
     let given = arguments.endpoint.clone();
-    if let [only] = &whose.masters[..] {
+    if let [only] = &whose.control_plane_nodes[..] {
         if arguments.join.is_empty() || given.is_none() {
             let what = format!("{} is the only control-plane node", only.name);
             return Err(Failure::usage(what).hint(
@@ -281,7 +282,7 @@ fn endpoint(arguments: &Arguments, whose: &Whose) -> Result<String, Failure> {
         return Ok(given.unwrap_or_default());
     }
     if !(arguments.join.is_empty() && arguments.balancer.is_empty()) {
-        let count = whose.masters.len();
+        let count = whose.control_plane_nodes.len();
         let what = format!("the cluster already has {count} control-plane nodes");
         return Err(Failure::usage(what).hint(
             "leave out --join and --balancer: `quorate apply` adds nodes later, and your load balancer stays",
@@ -329,16 +330,20 @@ fn text(arguments: &Arguments, whose: &Whose) -> Result<String, Failure> {
             out += &format!("  {line}\n");
         }
     }
-    let masters: Vec<&Host> = whose.masters.iter().chain(&arguments.join).collect();
+    let control_plane_nodes: Vec<&Host> = whose
+        .control_plane_nodes
+        .iter()
+        .chain(&arguments.join)
+        .collect();
     out += "controlPlane:\n  hosts:\n";
-    out += &list(&masters);
+    out += &list(&control_plane_nodes);
     if !whose.workers.is_empty() {
         out += "workers:\n  hosts:\n";
         out += &list(&whose.workers.iter().collect::<Vec<_>>());
     }
     out += "network: { cni: none }\n";
     out += &format!("provider: {{ kind: ssh, user: {} }}\n", arguments.user);
-    if whose.masters.len() > 1 {
+    if whose.control_plane_nodes.len() > 1 {
         out += "# Quorate installs nothing on these hosts. A new host needs `source: bundle` or `source: packages`.\ncomponents: { source: hosts }\n";
     }
     Ok(out)
@@ -371,7 +376,7 @@ mod tests {
 
     fn named(line: &Line) -> Whose {
         Whose {
-            masters: line.arguments.master.clone(),
+            control_plane_nodes: line.arguments.control_plane_node.clone(),
             workers: line.arguments.worker.clone(),
             kubernetes: None,
             endpoint: None,
@@ -436,7 +441,7 @@ mod tests {
         };
         let line = parse(&format!("--via admin.conf {join}")).unwrap();
         let whose = Whose {
-            masters: vec!["cp1=10.0.0.11".parse().unwrap()],
+            control_plane_nodes: vec!["cp1=10.0.0.11".parse().unwrap()],
             workers: vec!["w1=10.0.0.21".parse().unwrap()],
             kubernetes: Some("1.34.2".into()),
             endpoint: None,

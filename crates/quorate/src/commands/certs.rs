@@ -56,13 +56,13 @@ pub async fn run(
     verb.check("certs renew", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
-    let masters = &cluster.spec.control_plane;
+    let control_plane_nodes = &cluster.spec.control_plane;
     if let Some(other) = arguments
         .nodes
         .iter()
-        .find(|node| !masters.contains_key(*node))
+        .find(|node| !control_plane_nodes.contains_key(*node))
     {
-        let names: Vec<&str> = masters.keys().map(NodeName::as_str).collect();
+        let names: Vec<&str> = control_plane_nodes.keys().map(NodeName::as_str).collect();
         return Err(Failure::usage(format!("{other} is no control-plane node"))
             .hint(format!("the cluster file names {}", names.join(", "))));
     }

@@ -1,7 +1,7 @@
 //! `quorate convert`: makes an existing cluster with a single control-plane node highly available, without downtime. Also rolls the conversion back.
 
 use clap::Args;
-use quorate_plan::{Goal, intent::Landmark};
+use quorate_plan::{Goal, intent::Checkpoint};
 
 use super::verb;
 use crate::{
@@ -49,7 +49,7 @@ pub struct Arguments {
     /// Stop after this checkpoint: backup, certificate, configuration, cluster-info, kube-proxy or kubeconfigs. All of them come before the
     /// second control-plane node joins.
     #[arg(long, value_name = "CHECKPOINT")]
-    pause_after: Option<Landmark>,
+    pause_after: Option<Checkpoint>,
     #[command(flatten)]
     backup: BackupArgument,
 }

@@ -150,7 +150,7 @@ fn failed(error: DrillError) -> Failure {
         DrillError::NotDisposable { .. } | DrillError::NotHealthy { .. } => Exit::Refused,
         DrillError::NoTarget { .. } => Exit::Usage,
         DrillError::Fault(_) => Exit::StepFailed,
-        DrillError::Api { .. } => Exit::Unseen,
+        DrillError::Api { .. } => Exit::Unknown,
         DrillError::NotWhole { .. } => Exit::InvariantBroken,
     };
     Failure::from_error(exit, &error)

@@ -33,16 +33,16 @@ pub(super) fn still_wanted(cluster: &ClusterFile, node: &NodeName) -> Result<Fai
             "{node} is a load balancer host: this command removes only nodes"
         )));
     }
-    let masters = spec.control_plane.len();
+    let control_plane_nodes = spec.control_plane.len();
     let named = lines_naming(&text, node);
     if !named.is_empty() {
         failure.causes = quoted(&cluster.path, &text, &named);
-        failure = match masters {
+        failure = match control_plane_nodes {
             1 => failure.hint("it is the only control-plane node: name a replacement"),
             _ => failure.hint(format!(
                 "remove {node} and another one there: {} control-plane nodes tolerate no more failures than {}; {again}",
-                masters - 1,
-                masters - 2
+                control_plane_nodes - 1,
+                control_plane_nodes - 2
             )),
         };
         return Ok(failure.hint(in_its_place(node)));
@@ -55,12 +55,12 @@ pub(super) fn still_wanted(cluster: &ClusterFile, node: &NodeName) -> Result<Fai
         .take(2)
         .collect();
     Ok(match last.as_slice() {
-        [_, _] if masters > 2 && last.contains(&node) => {
+        [_, _] if control_plane_nodes > 2 && last.contains(&node) => {
             let other = last.iter().find(|other| **other != node);
             let other = other.map_or(String::new(), |other| format!(" ({other} leaves as well)"));
             failure.hint(format!(
                 "write `controlPlane: {{ count: {} }}` there{other}; {again}",
-                masters - 2
+                control_plane_nodes - 2
             ))
         }
         _ => failure.hint(in_its_place(node)),
@@ -108,14 +108,14 @@ pub(super) fn not_swapped(
     }
     failure.causes = quoted(&cluster.path, &text, &lines_counting(&text));
     let others = spec.control_plane.keys().filter(|name| *name != node);
-    let masters: Vec<String> = by_number(others.chain([with]))
+    let control_plane_nodes: Vec<String> = by_number(others.chain([with]))
         .into_iter()
         .map(|name| format!("{{ name: {name} }}"))
         .collect();
     Ok(if spec.control_plane.contains_key(node) && spec.local() {
         failure.hint(format!(
             "write `controlPlane: {{ hosts: [{}] }}` there; {again}",
-            masters.join(", ")
+            control_plane_nodes.join(", ")
         ))
     } else {
         failure.hint(format!("add {with} to the control-plane nodes; {again}"))
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_count_of_the_masters_and_of_nobody_else() {
+    fn the_count_of_the_control_plane_nodes_and_of_nobody_else() {
         let flow = "endpoint: { balancer: { count: 1 } }\ncontrolPlane: { count: 3 }\nworkers: { count: 2 }\n";
         assert_eq!(lines_counting(flow), [1]);
         let block =

@@ -118,7 +118,7 @@ async fn quorum(
     match Quorum::of(&seen) {
         Ok(Some(quorum)) => Ok((seen, quorum)),
         Ok(None) => Err(Failure::new(Exit::Absent, "no host runs etcd")),
-        Err(missing) => Err(Failure::new(Exit::Unseen, "etcd's members are unknown")
+        Err(missing) => Err(Failure::new(Exit::Unknown, "etcd's members are unknown")
             .because(escape::text(&missing.to_string()))
             .hint("`quorate status` shows each host")),
     }

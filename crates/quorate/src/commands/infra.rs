@@ -230,7 +230,7 @@ async fn apply(
         refused(&again.findings)?;
     }
     again.at_rest()?;
-    let counts = carry_out(&tool, &made, arguments.saved.as_deref(), console, reach).await?;
+    let counts = execute(&tool, &made, arguments.saved.as_deref(), console, reach).await?;
     match arguments.output.output {
         Output::Json => console.data(&json::text("InfraApply", &report(true, counts)))?,
         Output::Text => console.say(format!(
@@ -302,7 +302,7 @@ async fn make(tool: &Tool, console: &mut Console, reach: &impl Reach) -> Result<
 
 fn read(tool: &Tool, plan: &Path) -> Result<TerraformPlan, Failure> {
     TerraformPlan::parse(&tool.show(plan)?)
-        .map_err(|error| Failure::from_error(Exit::Unseen, &error))
+        .map_err(|error| Failure::from_error(Exit::Unknown, &error))
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
@@ -313,7 +313,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Applies the plan, and counts the changes.
-async fn carry_out(
+async fn execute(
     tool: &Tool,
     made: &Made,
     saved: Option<&Path>,
@@ -361,7 +361,7 @@ async fn run_terraform(
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
     let interrupts = console.interrupts()?;
-    if interrupts.heard() {
+    if interrupts.received() {
         return Err(Failure::silent(Exit::Interrupted));
     }
     let paint = console.paint_err();
@@ -396,7 +396,7 @@ fn not_planned(ended: &Outcome) -> Failure {
         return Failure::silent(Exit::Interrupted);
     }
     if ended.timed_out {
-        return because(Failure::new(Exit::Unseen, "Terraform stopped responding during the plan, and was terminated"), ended)
+        return because(Failure::new(Exit::Unknown, "Terraform stopped responding during the plan, and was terminated"), ended)
             .hint("the state's backend may not respond; remove a stale lock with `terraform force-unlock`");
     }
     because(

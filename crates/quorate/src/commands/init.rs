@@ -27,12 +27,13 @@ pub struct Arguments {
     name: ClusterName,
     /// Number of control-plane nodes: 1, 3, 5 or 7.
     #[arg(
+        id = "masters",
         long = "control-plane-nodes",
         visible_alias = "masters",
         value_name = "N",
         default_value_t = 3
     )]
-    masters: u8,
+    control_plane_nodes: u8,
     /// Number of workers.
     #[arg(long, value_name = "N", default_value_t = 1)]
     workers: u8,
@@ -76,7 +77,7 @@ pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> 
     write(&arguments.file, &text, arguments.force)?;
     console.say(format!(
         "Wrote `{shown}`: {} and {}.",
-        counted(arguments.masters.into(), "control-plane node"),
+        counted(arguments.control_plane_nodes.into(), "control-plane node"),
         counted(arguments.workers.into(), "worker")
     ));
     match arguments.provider {
@@ -114,7 +115,7 @@ fn write(file: &Path, text: &str, force: bool) -> Result<(), Failure> {
 fn text(arguments: &Arguments) -> Result<String, Failure> {
     let Arguments {
         name,
-        masters,
+        control_plane_nodes,
         workers,
         provider,
         kubernetes,
@@ -139,7 +140,7 @@ endpoint:
   port: 6443
   balancer: {{ kind: quorate, on: hosts, count: 1 }}   # 2 would survive the loss of one
 
-controlPlane: {{ count: {masters} }}     # 3 survive the loss of one, 5 of two
+controlPlane: {{ count: {control_plane_nodes} }}     # 3 survive the loss of one, 5 of two
 workers: {{ count: {workers} }}
 
 network:
@@ -192,7 +193,7 @@ network:
 # SSH access to the hosts; each host may override it with the same keys.
 provider: {{ kind: ssh, user: root, port: 22 }}
 ",
-                group("cp", 10, *masters)
+                group("cp", 10, *control_plane_nodes)
             )
         }
     };

@@ -207,7 +207,7 @@ fn explain(
     let stood = recording
         .entries
         .iter()
-        .filter(|entry| matches!(entry.event, Event::StepStands { .. }))
+        .filter(|entry| matches!(entry.event, Event::StepSatisfied { .. }))
         .count();
     let mut out = format!("run {id}: `{verb}` by {operator}\n");
     let took = match (recording.entries.first(), recording.entries.last()) {
@@ -247,7 +247,7 @@ fn explain(
                 escape::text(error)
             );
         }
-        Some(Verdict::Unseen { missing }) => {
+        Some(Verdict::Unknown { missing }) => {
             out += "Could not check whether all steps are complete:\n";
             for one in missing {
                 out += &format!("  {}\n", escape::text(one));
@@ -349,7 +349,7 @@ fn ended(recording: &Recording) -> String {
         Some(Verdict::Failed { step, .. }) => {
             format!("failed at {}: {}", where_of(step), what_of(step))
         }
-        Some(Verdict::Unseen { .. }) => "unknown".to_owned(),
+        Some(Verdict::Unknown { .. }) => "unknown".to_owned(),
         Some(Verdict::Stopped { left }) => format!("stopped, {} remaining", counted(*left, "step")),
     }
 }
@@ -360,7 +360,7 @@ fn open_steps(recording: &Recording) -> Vec<String> {
     for entry in &recording.entries {
         match &entry.event {
             Event::StepStarted { step } => open.push(step),
-            Event::StepStands { step, .. } | Event::StepFailed { step, .. } => {
+            Event::StepSatisfied { step, .. } | Event::StepFailed { step, .. } => {
                 open.retain(|other| other != &step);
             }
             _ => {}
@@ -396,7 +396,7 @@ fn line(event: &Event, paint: Paint) -> String {
             where_of(step),
             escape::text(line).replace('\n', " ")
         ),
-        Event::StepStands {
+        Event::StepSatisfied {
             step,
             took_ms,
             evidence,
@@ -425,7 +425,7 @@ fn line(event: &Event, paint: Paint) -> String {
             Verdict::More => paint.paint(Style::Good, "done; more is needed"),
             Verdict::Refused { .. } => paint.paint(Style::Bad, "ended: refused"),
             Verdict::Failed { .. } => paint.paint(Style::Bad, "ended: a step failed"),
-            Verdict::Unseen { .. } => paint.paint(Style::Bad, "ended: unknown"),
+            Verdict::Unknown { .. } => paint.paint(Style::Bad, "ended: unknown"),
             Verdict::Stopped { left } => {
                 format!("ended: stopped, {} remaining", counted(*left, "step"))
             }

@@ -105,7 +105,7 @@ pub(super) async fn fetch(cluster: &ClusterFile) -> Result<Zeroizing<String>, Fa
             Err(why) => causes.push(format!("{node}: {why}")),
         }
     }
-    let mut failure = Failure::new(Exit::Unseen, "no control-plane node returned a kubeconfig");
+    let mut failure = Failure::new(Exit::Unknown, "no control-plane node returned a kubeconfig");
     failure.causes = causes;
     Err(failure.hint(format!(
         "`quorate status -f {}` shows the cluster's health",

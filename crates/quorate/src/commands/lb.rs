@@ -159,7 +159,7 @@ fn strange() -> Failure {
 async fn ask(socket: &SocketArgument, request: &Request) -> Result<Response, Failure> {
     admin::request(&socket.socket, request)
         .await
-        .map_err(|error| Failure::from_error(Exit::Unseen, &error))
+        .map_err(|error| Failure::from_error(Exit::Unknown, &error))
 }
 
 async fn serve(arguments: &RunArguments) -> Result<(), Failure> {

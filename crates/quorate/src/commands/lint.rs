@@ -129,17 +129,17 @@ async fn balancer(arguments: &NlbArguments, console: &mut Console) -> Result<(),
         region: Some(arn.region().clone()),
         ..Options::of_process()
     };
-    let unseen = |error: quorate_aws::AwsError| {
+    let unknown = |error: quorate_aws::AwsError| {
         Failure::doing(
-            Exit::Unseen,
+            Exit::Unknown,
             "the load balancer could not be checked",
             &error,
         )
     };
-    let aws = Aws::open(options, ASK_MAX).await.map_err(unseen)?;
-    let Some(seen) = nlb::look(&aws, &arn, ASK_MAX).await.map_err(unseen)? else {
+    let aws = Aws::open(options, ASK_MAX).await.map_err(unknown)?;
+    let Some(seen) = nlb::look(&aws, &arn, ASK_MAX).await.map_err(unknown)? else {
         return Err(Failure::new(
-            Exit::Unseen,
+            Exit::Unknown,
             format!("there is no load balancer {arn}"),
         ));
     };

@@ -46,7 +46,7 @@ pub enum Command {
     Cut(CutArguments),
     /// Restore blocked traffic: everywhere, of one host, or between two hosts.
     #[command(name = "heal", visible_alias = "mend")]
-    Mend(MendArguments),
+    Heal(HealArguments),
     /// Destroy one host or all hosts of a cluster, with their disks. Also cleans up partly created or partly removed hosts.
     ///
     /// Quorate only stops hosts that you remove from the cluster file; this command deletes them.
@@ -93,7 +93,7 @@ pub struct CutArguments {
 
 /// What is mended.
 #[derive(Debug, Args)]
-pub struct MendArguments {
+pub struct HealArguments {
     /// A host. Default: restore all traffic.
     host: Option<HostName>,
     /// The other end: a host, or `outside`.
@@ -162,8 +162,8 @@ pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure
         Command::Cut(arguments) => {
             cut(&open(&local, &arguments.file, console)?, arguments, console).await
         }
-        Command::Mend(arguments) => {
-            mend(&open(&local, &arguments.file, console)?, arguments, console).await
+        Command::Heal(arguments) => {
+            heal(&open(&local, &arguments.file, console)?, arguments, console).await
         }
         Command::Destroy(arguments) => {
             let directories = Directories::of_process()?;
@@ -330,9 +330,9 @@ async fn cut(
     Ok(())
 }
 
-async fn mend(
+async fn heal(
     cluster: &Cluster,
-    arguments: &MendArguments,
+    arguments: &HealArguments,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let in_force = cluster.cuts().await.map_err(failed)?;
@@ -348,7 +348,7 @@ async fn mend(
         })
         .collect();
     let n = ended.len();
-    cluster.mend(ended).await.map_err(failed)?;
+    cluster.heal(ended).await.map_err(failed)?;
     console.say(format!("{} ended", counted(n, "cut")));
     Ok(())
 }

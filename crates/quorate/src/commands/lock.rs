@@ -108,7 +108,7 @@ async fn show(
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
     let hosts = fences(&seen);
-    let unseen = hosts.values().any(Result::is_err);
+    let unknown = hosts.values().any(Result::is_err);
     match arguments.output.output {
         Output::Json => console.data(&json::text(
             "Lock",
@@ -151,8 +151,8 @@ async fn show(
             console.data(&table.text(console.columns()))?;
         }
     }
-    if unseen {
-        return Err(Failure::silent(Exit::Unseen));
+    if unknown {
+        return Err(Failure::silent(Exit::Unknown));
     }
     Ok(())
 }

@@ -73,7 +73,7 @@ pub async fn run(
         arguments.reboot,
         &seen,
     )
-    .map_err(|missing| Failure::new(Exit::Unseen, escape::text(&missing.to_string())))?;
+    .map_err(|missing| Failure::new(Exit::Unknown, escape::text(&missing.to_string())))?;
     let intent = Intent { goal, ..intent };
     verb::run(verb, &cluster, &intent, &world, console, reach).await
 }

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use quorate_base::escape;
 use quorate_node::Paths;
-use quorate_plan::wire::{Answer, Carried, FRAME_BYTES_MAX, GREETING};
+use quorate_plan::wire::{Answer, FRAME_BYTES_MAX, GREETING, RelayedRequest};
 use tokio::io::AsyncReadExt as _;
 
 use crate::{cluster::own_binary, console::Console, exit::Exit, failure::Failure};
@@ -106,7 +106,7 @@ async fn answer_one(console: &mut Console) -> Result<(), Failure> {
         .read_to_end(&mut text)
         .await
         .map_err(|error| Failure::doing(Exit::Usage, "could not read the request", &error))?;
-    let carried: Carried = serde_json::from_slice(&text).map_err(|error| {
+    let relayed: RelayedRequest = serde_json::from_slice(&text).map_err(|error| {
         Failure::doing(
             Exit::Usage,
             "the request is not valid for this version of quorate",
@@ -114,7 +114,7 @@ async fn answer_one(console: &mut Console) -> Result<(), Failure> {
         )
     })?;
     let mut progress = |line: String| console.say(line);
-    let answer = quorate_node::run(carried, Paths::host(), &mut progress)
+    let answer = quorate_node::run(relayed, Paths::host(), &mut progress)
         .await
         .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
     // This message is for people. The response contains the refusal as data.

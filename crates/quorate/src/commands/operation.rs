@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_base::escape;
 use quorate_exec::{
-    Hosts, Infra, JournalError, StopSignal, World, fence, observe,
+    Environment, Hosts, Infra, JournalError, StopSignal, fence, observe,
     operation::{Ending, Frontend, Planned, Ran, dns_follow_up, operate},
     settle,
 };
@@ -32,7 +32,7 @@ use crate::{
 /// When the operator interrupts it.
 pub(super) async fn plan<H: Hosts, I: Infra>(
     intent: &Intent,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     console: &mut Console,
 ) -> Result<Planned, Failure> {
     let interrupts = console.interrupts()?;
@@ -49,7 +49,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     cluster: &ClusterFile,
     intent: &Intent,
     yes: bool,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     planned: Planned,
     console: &mut Console,
     reach: &impl Reach,
@@ -246,9 +246,9 @@ fn completed(ran: &Ran, cluster: &ClusterFile, console: &mut Console) -> Result<
                 escape::text(error)
             ),
         ),
-        Verdict::Unseen { missing } => {
+        Verdict::Unknown { missing } => {
             let mut failure = Failure::new(
-                Exit::Unseen,
+                Exit::Unknown,
                 "could not check whether all steps are complete",
             );
             failure.causes = missing.iter().map(|one| escape::text(one)).collect();

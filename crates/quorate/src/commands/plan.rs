@@ -191,18 +191,18 @@ pub(super) fn say_rest(planning: &Planning, console: &mut Console) {
 
 /// The failure for a plan with refusals or awaited conditions.
 pub(super) fn refused(planning: &Planning) -> Option<Failure> {
-    let unseen = |code: RefusalCode| code == RefusalCode::Missing;
+    let unknown = |code: RefusalCode| code == RefusalCode::Missing;
     let refused = &planning.refused;
     if refused.is_empty() && planning.plan.is_empty() && !planning.waiting.is_empty() {
         // Hosts are still booting. Their steps can only be planned afterwards.
         Some(
-            Failure::silent(Exit::Unseen)
+            Failure::silent(Exit::Unknown)
                 .hint("run it again later; `quorate status` shows the current state"),
         )
     } else if refused.is_empty() {
         None
-    } else if refused.iter().all(|refusal| unseen(refusal.code())) {
-        Some(Failure::silent(Exit::Unseen))
+    } else if refused.iter().all(|refusal| unknown(refusal.code())) {
+        Some(Failure::silent(Exit::Unknown))
     } else {
         Some(Failure::silent(Exit::Refused))
     }

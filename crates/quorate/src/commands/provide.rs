@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_exec::carried;
+use quorate_exec::relayed;
 use serde::Serialize;
 
 use super::requests::ended;
@@ -56,7 +56,7 @@ pub async fn run(
     let intent = &held.claim.intent;
     let world = reach.world(&cluster, intent).await?;
     let mut progress = Progress::new(console, 1);
-    let provided = carried::provide(&world, &held.claim, &mut |event| progress.show(&event)).await;
+    let provided = relayed::provide(&world, &held.claim, &mut |event| progress.show(&event)).await;
     progress.end();
     let steps = provided.map_err(|verdict| ended(verdict, console))?;
     let cluster = intent.spec.name.to_string();

@@ -54,7 +54,7 @@ pub async fn run(
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
     let goal = Goal::reboot(&nodes, arguments.parallel.workers, &seen)
-        .map_err(|missing| Failure::new(Exit::Unseen, escape::text(&missing.to_string())))?;
+        .map_err(|missing| Failure::new(Exit::Unknown, escape::text(&missing.to_string())))?;
     let intent = Intent { goal, ..intent };
     verb::run(verb, &cluster, &intent, &world, console, reach).await
 }

@@ -152,7 +152,7 @@ fn survivors<'a>(
         .spec
         .control_plane
         .keys()
-        .chain(intent.retired.keys());
+        .chain(intent.removed_from_spec.keys());
     let survivors: Vec<&NodeName> = nodes.filter(survives).collect();
     if survivors.is_empty() {
         all_respond(intent, seen)?;

@@ -63,7 +63,7 @@ pub async fn run(
     intent.goal =
         Goal::replace(&intent, node.clone(), with.cloned(), &seen).map_err(|missing| {
             Failure::new(
-                Exit::Unseen,
+                Exit::Unknown,
                 format!("could not check which etcd member runs on {node}"),
             )
             .because(escape::text(&missing.to_string()))
@@ -77,9 +77,9 @@ pub async fn run(
 
 /// Checks that the cluster file agrees: it must not contain the replaced node, and it must contain the new one.
 fn agrees(cluster: &ClusterFile, node: &NodeName, with: Option<&NodeName>) -> Result<(), Failure> {
-    let masters = &cluster.spec.control_plane;
+    let control_plane_nodes = &cluster.spec.control_plane;
     match with {
-        None if masters.contains_key(node) => Ok(()),
+        None if control_plane_nodes.contains_key(node) => Ok(()),
         None => Err(Failure::new(
             Exit::Refused,
             format!("the cluster file names no control-plane node {node}, so it cannot be reinstalled"),
@@ -91,7 +91,7 @@ fn agrees(cluster: &ClusterFile, node: &NodeName, with: Option<&NodeName>) -> Re
             "{node} cannot replace itself"
         ))
         .hint(format!("`quorate replace {node}` reinstalls the same host"))),
-        Some(with) if masters.contains_key(with) && cluster.spec.machine(node).is_none() => Ok(()),
+        Some(with) if control_plane_nodes.contains_key(with) && cluster.spec.machine(node).is_none() => Ok(()),
         Some(with) => Err(edit::not_swapped(cluster, node, with)?),
     }
 }

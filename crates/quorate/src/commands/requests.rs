@@ -4,12 +4,12 @@ use std::{borrow::Cow, collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
 use quorate_base::escape;
-use quorate_exec::carried::{self, open};
+use quorate_exec::relayed::{self, open};
 use quorate_plan::{
     Ensure, HostState, Intent, NodeName, Observation, Place, Step,
     event::Verdict,
     state::{Difference, Role},
-    wire::Carried,
+    wire::RelayedRequest,
 };
 use serde::Serialize;
 
@@ -43,8 +43,13 @@ pub struct Arguments {
     #[arg(value_name = "LOCK_FILE", conflicts_with_all = ["accept", "convert"])]
     fence: Option<PathBuf>,
     /// Print the observations of the hosts once, as `testimony`, instead of in every request. `quorate node run` reads it beside `request`.
-    #[arg(long, requires = "fence")]
-    testimony_once: bool,
+    #[arg(
+        id = "testimony_once",
+        value_name = "TESTIMONY_ONCE",
+        long = "testimony-once",
+        requires = "fence"
+    )]
+    observations_once: bool,
     #[command(flatten)]
     file: FileArgument,
     #[command(flatten)]
@@ -63,8 +68,8 @@ struct Requests<'a> {
     /// Steps for the provider, which `quorate step targets` executes.
     provider: Vec<Provider<'a>>,
     /// The observations that belong to every `carried`, if they are not included there.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    testimony: Option<&'a Observation>,
+    #[serde(rename = "testimony", skip_serializing_if = "Option::is_none")]
+    peer_observations: Option<&'a Observation>,
 }
 
 #[derive(Serialize)]
@@ -85,8 +90,8 @@ struct Asked<'a> {
     differences: Vec<Difference>,
     /// Hash of the binary that has to execute the request on the host.
     binary: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    carried: Option<Cow<'a, Carried>>,
+    #[serde(rename = "carried", skip_serializing_if = "Option::is_none")]
+    relayed: Option<Cow<'a, RelayedRequest>>,
 }
 
 /// Runs the command.
@@ -101,7 +106,7 @@ pub async fn run(
     match &arguments.fence {
         Some(fence) => {
             let held = FenceFile::read(fence)?;
-            next(&held, arguments.testimony_once, console, reach).await
+            next(&held, arguments.observations_once, console, reach).await
         }
         None => foreseen(arguments, console, reach).await,
     }
@@ -109,26 +114,26 @@ pub async fn run(
 
 async fn next(
     held: &FenceFile,
-    testimony_once: bool,
+    observations_once: bool,
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let cluster = held.cluster_for_steps(reach.directories()?)?;
     let intent = &held.claim.intent;
     let world = reach.world(&cluster, intent).await?;
-    let round = carried::next(&world, &held.claim)
+    let round = relayed::next(&world, &held.claim)
         .await
         .map_err(|verdict| ended(verdict, console))?;
     let stage = round.as_ref().map_or("", |round| &round.stage.title);
     let mut hosts: BTreeMap<&NodeName, Vec<Asked<'_>>> = BTreeMap::new();
     if let Some(round) = &round {
         for asked in &round.asked {
-            let carried = match testimony_once {
-                true => Cow::Borrowed(&asked.carried),
+            let relayed = match observations_once {
+                true => Cow::Borrowed(&asked.relayed),
                 false => Cow::Owned(round.whole(asked)),
             };
             hosts.entry(&asked.on).or_default().push(Asked {
-                carried: Some(carried),
+                relayed: Some(relayed),
                 ..told(stage, &asked.step, asked.differences.clone(), intent)
             });
         }
@@ -143,10 +148,10 @@ async fn next(
         left: round.as_ref().map_or(0, |round| round.left),
         hosts,
         provider,
-        testimony: round
+        peer_observations: round
             .as_ref()
-            .filter(|_| testimony_once)
-            .map(|round| &round.testimony),
+            .filter(|_| observations_once)
+            .map(|round| &round.peer_observations),
     };
     console.data(&json::text("Requests", &requests))
 }
@@ -194,7 +199,7 @@ async fn foreseen(
         left: planning.plan.len(),
         hosts,
         provider,
-        testimony: None,
+        peer_observations: None,
     };
     console.data(&json::text("Requests", &requests))
 }
@@ -224,7 +229,7 @@ fn told<'a>(
         because: step.because.to_string(),
         differences,
         binary: &intent.binary,
-        carried: None,
+        relayed: None,
     }
 }
 
@@ -250,8 +255,8 @@ pub(super) fn ended(verdict: Verdict, console: &mut Console) -> Failure {
             console.ask(show::refusal::all(&refusals, console.paint_err()));
             Failure::silent(Exit::Refused)
         }
-        Verdict::Unseen { missing } => {
-            let mut failure = Failure::new(Exit::Unseen, "could not check what is next");
+        Verdict::Unknown { missing } => {
+            let mut failure = Failure::new(Exit::Unknown, "could not check what is next");
             failure.causes = missing.iter().map(|one| escape::text(one)).collect();
             failure.hint("`quorate status` shows the current state; run the playbook again later")
         }

@@ -110,7 +110,7 @@ pub(super) fn all_respond(intent: &Intent, seen: &Observation) -> Result<(), Fai
     let missing =
         nodes.filter_map(|node| seen.host(node).and_then(|facts| facts.restore.get()).err());
     let mut failure = Failure::new(
-        Exit::Unseen,
+        Exit::Unknown,
         "not all control-plane nodes of the cluster file respond",
     );
     failure.causes = missing.map(|one| escape::line(&one.to_string())).collect();

@@ -43,7 +43,7 @@ pub async fn run(
     let world = reach.world(&cluster, &intent).await?;
     let goal = Goal::tune(&intent.spec, &observe(&world, &intent).await).map_err(|missing| {
         Failure::new(
-            Exit::Unseen,
+            Exit::Unknown,
             format!(
                 "cannot derive etcd's timers: {}",
                 escape::text(&missing.to_string())

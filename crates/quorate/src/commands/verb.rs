@@ -1,7 +1,7 @@
 //! Shared by `replace`, `remove` and `repair`: their arguments, and the execution of their goal. Start at [`run`].
 
 use clap::Args;
-use quorate_exec::{Hosts, Infra, World};
+use quorate_exec::{Environment, Hosts, Infra};
 use quorate_plan::Intent;
 
 use super::{
@@ -72,7 +72,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     arguments: &VerbArguments,
     cluster: &ClusterFile,
     intent: &Intent,
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {

@@ -52,7 +52,7 @@ pub fn reference() -> String {
 fn words(party: Party) -> &'static str {
     match party {
         Party::Balancer => "load balancer",
-        Party::Master => "control-plane nodes",
+        Party::ControlPlane => "control-plane nodes",
         Party::Worker => "workers",
         Party::Node => "all nodes",
         Party::ApiClients => "allowed API clients",

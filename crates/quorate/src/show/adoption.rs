@@ -50,7 +50,7 @@ fn verdict(adoption: &Adoption, several: bool) -> String {
             ),
         },
         Verdict::NotConvertible => "not convertible".to_owned(),
-        Verdict::Unseen => "unknown: not everything could be checked".to_owned(),
+        Verdict::Unknown => "unknown: not everything could be checked".to_owned(),
     }
 }
 
@@ -117,9 +117,9 @@ fn facts(intent: &Intent, seen: &Observation) -> String {
                 line(&mut out, node.as_str(), &text);
             }
         }
-        if let Ok(callers) = own.callers.get() {
-            for caller in callers {
-                line(&mut out, node.as_str(), &format!("connected: {caller}"));
+        if let Ok(connected_clients) = own.connected_clients.get() {
+            for client in connected_clients {
+                line(&mut out, node.as_str(), &format!("connected: {client}"));
             }
         }
     }

@@ -29,7 +29,7 @@ pub fn exit(health: Health) -> Exit {
         Health::Degraded => Exit::Degraded,
         Health::QuorumLost => Exit::QuorumLost,
         Health::Absent => Exit::Absent,
-        Health::Unseen => Exit::Unseen,
+        Health::Unknown => Exit::Unknown,
     }
 }
 
@@ -60,7 +60,7 @@ pub fn verdict(
         Health::Degraded => (Style::Warn, "degraded"),
         Health::QuorumLost => (Style::Bad, "quorum lost: etcd accepts no writes"),
         Health::Absent => (Style::Dim, "no cluster yet"),
-        Health::Unseen => (Style::Bad, "unknown: the cluster could not be checked"),
+        Health::Unknown => (Style::Bad, "unknown: the cluster could not be checked"),
     };
     let mut out = format!(
         "{}: {}\n",
@@ -250,9 +250,9 @@ pub fn trouble(assessment: &Assessment, paint: Paint) -> String {
             out += &format!("  {}: {}\n", problem.on, escape::text(&problem.what));
         }
     }
-    if !assessment.unseen.is_empty() {
+    if !assessment.unknown.is_empty() {
         out += &format!("\n{}\n", paint.paint(Style::Bold, "UNKNOWN"));
-        for missing in &assessment.unseen {
+        for missing in &assessment.unknown {
             out += &format!("  {}\n", escape::text(&missing.to_string()));
         }
     }
@@ -329,7 +329,8 @@ pub fn members(seen: &Observation) -> Option<Table> {
             escape::text(&alarms.into_iter().collect::<Vec<_>>().join(" "))
         };
         let own = views.iter().find(|view| view.member == *id);
-        let tells = |what: &dyn Fn(&EtcdView) -> String| own.map_or_else(unseen, |view| what(view));
+        let tells =
+            |what: &dyn Fn(&EtcdView) -> String| own.map_or_else(unknown, |view| what(view));
         table.row([
             id.to_string(),
             name,
@@ -348,7 +349,7 @@ fn dash() -> String {
     "-".to_owned()
 }
 
-fn unseen() -> String {
+fn unknown() -> String {
     "?".to_owned()
 }
 
@@ -356,7 +357,7 @@ fn etcd(quorum: &Result<Option<Quorum>, Missing>, peer_url: &str) -> String {
     let quorum = match quorum {
         Ok(Some(quorum)) => quorum,
         Ok(None) => return dash(),
-        Err(_) => return unseen(),
+        Err(_) => return unknown(),
     };
     match quorum.by_peer_url(peer_url) {
         None => dash(),
@@ -372,7 +373,7 @@ fn apiserver(seen: &Observation, node: &NodeName) -> String {
         Ok(Some(view)) if view.readyz.ready => "ready".to_owned(),
         Ok(Some(view)) => format!("readyz {}", view.readyz.status),
         Ok(None) => dash(),
-        Err(_) => unseen(),
+        Err(_) => unknown(),
     }
 }
 
@@ -381,7 +382,7 @@ fn balancer(seen: &Observation, node: &NodeName) -> String {
         Ok(Some(balancer)) if !balancer.active => "stopped".to_owned(),
         Ok(Some(balancer)) => format!("{} of {} up", balancer.up.len(), balancer.backends.len()),
         Ok(None) => dash(),
-        Err(_) => unseen(),
+        Err(_) => unknown(),
     }
 }
 
@@ -400,9 +401,9 @@ fn object(seen: &Observation, node: &NodeName) -> String {
                 }
                 None => dash(),
             },
-            Err(_) => unseen(),
+            Err(_) => unknown(),
         },
         Ok(None) => dash(),
-        Err(_) => unseen(),
+        Err(_) => unknown(),
     }
 }

@@ -15,8 +15,8 @@ pub fn status(file: &Path, intent: &Intent, seen: &Observation) -> Option<String
     );
     match &intent.goal {
         Goal::Convert {
-            pause_after: Some(landmark),
-        } => Some(format!("paused after {landmark}: {next}")),
+            pause_after: Some(checkpoint),
+        } => Some(format!("paused after {checkpoint}: {next}")),
         Goal::Unconvert => Some("rolled back: all clients use the old address again".to_owned()),
         Goal::RetireOldAddress { quiet_for_s } => {
             let again = format!("quorate {} -f {file}", intent.goal);
@@ -50,7 +50,7 @@ fn old_address(seen: &Observation, quiet_for_s: u64, again: &str, undo: &str) ->
     });
     let texts = rules.map(|(node, now)| {
         let address = now.rule.address;
-        let clients: Vec<String> = now.callers.iter().map(ToString::to_string).collect();
+        let clients: Vec<String> = now.connected_clients.iter().map(ToString::to_string).collect();
         let clients = match clients.is_empty() {
             true => "no client".to_owned(),
             false => clients.join(", "),

@@ -10,8 +10,11 @@ pub fn of(step: &Step) -> Vec<String> {
         Ensure::Infra(infra) => infra.details(),
         Ensure::Host(host) => host.details(),
     };
-    if let Some(handover) = &step.handover {
-        lines.push(format!("secrets sent by {}, encrypted", handover.from()));
+    if let Some(secret_transfer) = &step.secret_transfer {
+        lines.push(format!(
+            "secrets sent by {}, encrypted",
+            secret_transfer.from()
+        ));
     }
     lines
 }

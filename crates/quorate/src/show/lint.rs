@@ -125,7 +125,7 @@ mod tests {
             fix: "fix".into(),
         };
         let mut findings = vec![finding(Code::ProtectionLifted, Severity::Warning); 300];
-        findings.push(finding(Code::MasterDestroyed, Severity::Error));
+        findings.push(finding(Code::ControlPlaneNodeDestroyed, Severity::Error));
         let shown = text(&Report::new("plan", &findings), Paint::default());
         assert!(
             shown.starts_with("error[control-plane-node-destroyed]"),

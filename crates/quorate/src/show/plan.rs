@@ -303,7 +303,7 @@ impl Voters {
             return format!("it has no vote, {} as before", counted(voters, "voter"));
         }
         let (then, healthy_then) = match change {
-            Change::Found { nodes } => (nodes.len(), nodes.len()),
+            Change::Bootstrap { nodes } => (nodes.len(), nodes.len()),
             Change::Restore { .. } => (voters, healthy),
             Change::AddVoter { .. } => (voters + 1, healthy + 1),
             Change::RemoveMember { .. } => (
@@ -317,7 +317,7 @@ impl Voters {
                 "{healthy_then} of {voters} voters meanwhile, needs {}",
                 needed(voters)
             ),
-            Change::Found { .. }
+            Change::Bootstrap { .. }
             | Change::Restore { .. }
             | Change::AddVoter { .. }
             | Change::RemoveMember { .. } => {
@@ -330,7 +330,7 @@ impl Voters {
         };
         match change {
             // All stages of a bootstrap show its final result. An interrupted voter comes back.
-            Change::Found { .. } | Change::Restore { .. } | Change::Interrupt { .. } => {}
+            Change::Bootstrap { .. } | Change::Restore { .. } | Change::Interrupt { .. } => {}
             Change::AddVoter { .. } | Change::RemoveMember { .. } => {
                 self.now = Ok((then, healthy_then));
             }

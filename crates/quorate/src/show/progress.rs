@@ -112,7 +112,7 @@ impl Progress {
                     None => self.news(step, &line),
                 }
             }
-            Event::StepStands { step, took_ms, .. } => {
+            Event::StepSatisfied { step, took_ms, .. } => {
                 self.ended(step);
                 self.steps += 1;
                 let took = duration(Duration::from_millis(*took_ms));

@@ -149,8 +149,9 @@ pub(super) fn contract() -> Value {
     contract["name"] = json!("given");
     contract["endpoint"]["host"] = json!("api.example.org");
     contract["masters"][2]["name"] = json!("cp-3");
-    for (master, address) in ["10.0.0.11", "10.0.0.12", "10.0.0.13"].iter().enumerate() {
-        contract["masters"][master]["address"] = json!(address);
+    for (control_plane_node, address) in ["10.0.0.11", "10.0.0.12", "10.0.0.13"].iter().enumerate()
+    {
+        contract["masters"][control_plane_node]["address"] = json!(address);
     }
     contract
 }

@@ -120,7 +120,7 @@ fn programs_read_what_would_be_done() {
 }
 
 #[test]
-fn where_no_cluster_is_known_nothing_happens_to_a_master() {
+fn where_no_cluster_is_known_nothing_happens_to_a_control_plane_node() {
     let made = Made::new();
     made.plans(&[created("cp-4"), ended("cp-2", 12)], false);
     made.run("infra plan -f made.yaml --out saved")

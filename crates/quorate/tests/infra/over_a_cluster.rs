@@ -18,7 +18,7 @@ use quorate::{
     state::Directories,
 };
 use quorate_backup::store::{Record, Store};
-use quorate_exec::World;
+use quorate_exec::Environment;
 use quorate_plan::Intent;
 use quorate_plan::wire::BackupOrder;
 use quorate_testkit::{
@@ -33,9 +33,9 @@ use crate::{
 };
 
 #[derive(Clone, Default)]
-struct Kept(Arc<Mutex<Vec<u8>>>);
+struct Captured(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Kept {
+impl io::Write for Captured {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -46,7 +46,7 @@ impl io::Write for Kept {
 }
 
 async fn run(reach: &impl Reach, directory: &Path, line: &str) -> Seen {
-    let (data, conversation) = (Kept::default(), Kept::default());
+    let (data, conversation) = (Captured::default(), Captured::default());
     let mut console = Console::of(
         Box::new(data.clone()),
         Box::new(conversation.clone()),
@@ -57,7 +57,7 @@ async fn run(reach: &impl Reach, directory: &Path, line: &str) -> Seen {
     let words = line.split_whitespace();
     let words = words.map(|word| OsString::from(word.replace("@/", &format!("{directory}/"))));
     let exit = run_in(words, &mut console, reach).await;
-    let text = |kept: &Kept| String::from_utf8(kept.0.lock().unwrap().clone()).unwrap();
+    let text = |kept: &Captured| String::from_utf8(kept.0.lock().unwrap().clone()).unwrap();
     Seen {
         exit: exit.code().into(),
         out: text(&data),
@@ -77,7 +77,7 @@ async fn serving(directory: &Path) -> Lab {
 }
 
 #[tokio::test]
-async fn the_guard_has_the_word_about_masters() {
+async fn the_guard_has_the_word_about_control_plane_nodes() {
     let made = Made::new();
     let lab = serving(made.directory.path()).await;
     let plan = "quorate infra plan -f @/made.yaml";
@@ -204,7 +204,7 @@ impl Reach for &Dying {
         &self,
         cluster: &ClusterFile,
         intent: &Intent,
-    ) -> Result<World<MemoryHosts, MemoryInfra>, Failure> {
+    ) -> Result<Environment<MemoryHosts, MemoryInfra>, Failure> {
         self.looks.set(self.looks.get() + 1);
         if self.looks.get() == 2 {
             self.lab

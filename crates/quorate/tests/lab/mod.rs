@@ -14,7 +14,7 @@ use quorate_backup::{
     Hashed, archive, keys,
     store::{Record, Store},
 };
-use quorate_exec::World as Seams;
+use quorate_exec::Environment;
 use quorate_plan::{
     Intent, NodeName, Spec,
     observation::Power,
@@ -100,11 +100,11 @@ pub struct Lab {
     settings: RefCell<Settings>,
     runs: Cell<u32>,
     /// The connections of the next command.
-    next: Cell<Option<Seams<MemoryHosts, MemoryInfra>>>,
+    next: Cell<Option<Environment<MemoryHosts, MemoryInfra>>>,
     /// The process of the last command. It has ended when the next one starts.
     last: Cell<Option<OperatorHandle>>,
     /// Control-plane nodes that Quorate has created.
-    masters: RefCell<BTreeMap<NodeName, Machine>>,
+    control_plane_nodes: RefCell<BTreeMap<NodeName, Machine>>,
 }
 
 impl Lab {
@@ -156,7 +156,7 @@ impl Lab {
             runs: Cell::default(),
             next: Cell::default(),
             last: Cell::default(),
-            masters: RefCell::new(if spec.local() {
+            control_plane_nodes: RefCell::new(if spec.local() {
                 spec.control_plane
             } else {
                 BTreeMap::new()
@@ -180,7 +180,9 @@ impl Lab {
         let spec = self.spec();
         self.shared.change(|world| world.know(&spec));
         if spec.local() {
-            self.masters.borrow_mut().extend(spec.control_plane);
+            self.control_plane_nodes
+                .borrow_mut()
+                .extend(spec.control_plane);
         }
     }
 
@@ -296,8 +298,8 @@ impl Reach for &Lab {
             let view = powers.get(node).and_then(|view| view.get().ok());
             view.is_some_and(|view| view.power == Power::Running)
         };
-        let masters = self.masters.borrow();
-        Ok(masters
+        let control_plane_nodes = self.control_plane_nodes.borrow();
+        Ok(control_plane_nodes
             .iter()
             .filter(|(node, _)| cluster.spec.machine(node).is_none() && runs(node))
             .map(|(node, machine)| (node.clone(), machine.clone()))
@@ -308,7 +310,7 @@ impl Reach for &Lab {
         &self,
         _cluster: &ClusterFile,
         intent: &Intent,
-    ) -> Result<Seams<MemoryHosts, MemoryInfra>, Failure> {
+    ) -> Result<Environment<MemoryHosts, MemoryInfra>, Failure> {
         if let Some(seams) = self.next.take() {
             return Ok(seams);
         }

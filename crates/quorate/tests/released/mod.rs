@@ -14,7 +14,7 @@ use quorate::{
 };
 use quorate_exec::journal::Journal;
 use quorate_lb::Config;
-use quorate_plan::{Fence, spec, wire::Carried};
+use quorate_plan::{Fence, spec, wire::RelayedRequest};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -128,9 +128,9 @@ fn locks_and_requests() {
     let hosts = requests["hosts"].as_object().unwrap();
     assert!(!hosts.is_empty());
     for stored in hosts.values().map(|asked| &asked[0]["carried"]) {
-        let carried: Carried = serde_json::from_value(stored.clone()).unwrap();
-        nothing_is_lost(stored, &carried);
-        assert_eq!(carried.request.fence, Fence(1));
+        let relayed: RelayedRequest = serde_json::from_value(stored.clone()).unwrap();
+        nothing_is_lost(stored, &relayed);
+        assert_eq!(relayed.request.fence, Fence(1));
     }
 }
 

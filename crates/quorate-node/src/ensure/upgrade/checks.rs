@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, path::Path};
 
 use quorate_kube::{Client, Request};
 use quorate_plan::{
+    dry_run::FILES,
     observation::{Arguments, Cgroup},
-    rehearsal::FILES,
     secrets,
     version::Version,
 };

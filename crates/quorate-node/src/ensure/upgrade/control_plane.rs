@@ -7,8 +7,8 @@ use std::{
 
 use quorate_plan::{
     Permit,
+    dry_run::FILES,
     observation::{StaticPod, UpgradePart},
-    rehearsal::FILES,
     state,
     version::Version,
 };

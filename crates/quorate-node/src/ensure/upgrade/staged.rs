@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_plan::{
-    Permit, Refusal, image::Image, observation::UpgradeRecord, rehearsal::FILES, state,
+    Permit, Refusal, dry_run::FILES, image::Image, observation::UpgradeRecord, state,
     version::Version,
 };
 

@@ -1,11 +1,11 @@
-//! Holds back steps that need the endpoint until it forwards to an API server. Start at [`Convergence::endpoint_leads`].
+//! Holds back steps that need the endpoint until it forwards to an API server. Start at [`Convergence::endpoint_responds`].
 
 use std::collections::BTreeSet;
 
 use super::Convergence;
 use crate::{
     NodeName, Refusal, Spec,
-    observation::{EndpointAnswer, EndpointSight},
+    observation::{EndpointAnswer, EndpointView},
     planner::draft::Draft,
     state::HostState,
     state::Status,
@@ -15,21 +15,22 @@ use crate::{
 impl Convergence<'_> {
     /// Refuses steps that need the endpoint if it does not respond although API servers are ready. Such a step would wait in vain, with a less
     /// helpful error. This is only checked when these steps are next: until then the load balancer may have no backend.
-    pub(super) fn endpoint_leads(&self, draft: &mut Draft, steps: &[Step]) {
+    pub(super) fn endpoint_responds(&self, draft: &mut Draft, steps: &[Step]) {
         if !draft.planning_stages.is_empty() || !matches!(self.seen.api(), Ok(Some(_))) {
             return;
         }
-        let masters = || self.spec.control_plane.keys();
+        let control_plane_nodes = || self.spec.control_plane.keys();
         // Some load balancers do not forward a control-plane node's connections back to the same node. So it is enough if one control-plane node gets
         // a response.
-        let led = masters().any(|node| {
-            let sight = self.endpoint_sight(node);
+        let led = control_plane_nodes().any(|node| {
+            let view = self.endpoint_view(node);
             matches!(
-                sight.map(|sight| &sight.answer),
+                view.map(|view| &view.answer),
                 Some(EndpointAnswer::Apiserver(_))
             )
         });
-        let from_masters = || masters().filter(|node| !led && self.hears_nobody(node));
+        let from_control_plane =
+            || control_plane_nodes().filter(|node| !led && self.hears_nobody(node));
         let mut silent: BTreeSet<&NodeName> = BTreeSet::new();
         for step in steps {
             let (Place::Host(node), Status::Differs(_)) = (&step.on, step.status(self.seen)) else {
@@ -37,14 +38,14 @@ impl Convergence<'_> {
             };
             match &step.ensure {
                 // kube-proxy connects to the API servers through the endpoint, and pod networks connect to them through kube-proxy.
-                Ensure::Host(HostState::Network(_)) => silent.extend(from_masters()),
+                Ensure::Host(HostState::Network(_)) => silent.extend(from_control_plane()),
                 Ensure::Host(HostState::Worker(_)) => {
-                    match self.endpoint_sight(node).map(|sight| &sight.answer) {
+                    match self.endpoint_view(node).map(|view| &view.answer) {
                         Some(EndpointAnswer::Nobody) => {
                             silent.insert(node);
                         }
                         // The worker cannot verify who responds, but the control-plane nodes can.
-                        Some(EndpointAnswer::Somebody) => silent.extend(from_masters()),
+                        Some(EndpointAnswer::Unverified) => silent.extend(from_control_plane()),
                         Some(EndpointAnswer::Apiserver(_)) | None => {}
                     }
                 }
@@ -54,13 +55,10 @@ impl Convergence<'_> {
         if silent.is_empty() {
             return;
         }
-        let resolves = silent.iter().filter_map(|node| self.endpoint_sight(node));
+        let resolves = silent.iter().filter_map(|node| self.endpoint_view(node));
         draft.refuse(Refusal::EndpointSilent {
             endpoint: self.spec.endpoint.to_string(),
-            resolves: resolves
-                .flat_map(|sight| &sight.resolves)
-                .copied()
-                .collect(),
+            resolves: resolves.flat_map(|view| &view.resolves).copied().collect(),
             backends: self
                 .spec
                 .control_plane
@@ -72,15 +70,12 @@ impl Convergence<'_> {
     }
 
     fn hears_nobody(&self, node: &NodeName) -> bool {
-        let sight = self.endpoint_sight(node);
-        matches!(
-            sight.map(|sight| &sight.answer),
-            Some(EndpointAnswer::Nobody)
-        )
+        let view = self.endpoint_view(node);
+        matches!(view.map(|view| &view.answer), Some(EndpointAnswer::Nobody))
     }
 
     /// The endpoint as that host sees it. `None`: the host did not check it.
-    fn endpoint_sight(&self, node: &NodeName) -> Option<&EndpointSight> {
+    fn endpoint_view(&self, node: &NodeName) -> Option<&EndpointView> {
         self.seen.host(node).ok()?.endpoint.get().ok()?.as_ref()
     }
 }

@@ -18,12 +18,12 @@ use crate::{
     plan::Stage,
     planner::{
         draft::Draft,
-        leaver::{Leaver, Way},
+        leaving_node::{LeavingNode, Way},
     },
     quorum::Quorum,
     state::Status,
     state::{self, HostState},
-    step::{Ensure, Handover, Reason, Step},
+    step::{Ensure, Reason, SecretTransfer, Step},
 };
 
 /// The number of voters that a cluster must not stay with.
@@ -32,30 +32,30 @@ const NO_RESTING_PLACE: usize = 2;
 /// Nodes that still have to join or leave, each list in its order.
 struct Queue {
     voters: usize,
-    joiners: VecDeque<NodeName>,
-    gone: VecDeque<Leaver>,
-    politely: VecDeque<Leaver>,
+    joining_nodes: VecDeque<NodeName>,
+    gone: VecDeque<LeavingNode>,
+    politely: VecDeque<LeavingNode>,
     /// Removed from etcd, but not cleaned up.
-    left: VecDeque<Leaver>,
+    left: VecDeque<LeavingNode>,
 }
 
 /// The next change.
 enum Turn {
     Join(NodeName),
-    Remove(Leaver),
+    Remove(LeavingNode),
 }
 
 impl Queue {
     fn next(&mut self) -> Option<Turn> {
         let in_between = self.voters == NO_RESTING_PLACE;
         let even = self.voters.is_multiple_of(2) && !in_between;
-        let must_join = in_between && !self.joiners.is_empty();
+        let must_join = in_between && !self.joining_nodes.is_empty();
         if !must_join && !self.gone.is_empty() {
             self.gone.pop_front().map(Turn::Remove)
         } else if even && !self.politely.is_empty() {
             self.politely.pop_front().map(Turn::Remove)
         } else {
-            self.joiners
+            self.joining_nodes
                 .pop_front()
                 .map(Turn::Join)
                 .or_else(|| self.politely.pop_front().map(Turn::Remove))
@@ -67,15 +67,16 @@ impl Queue {
         if self.voters != NO_RESTING_PLACE + 1 {
             return None;
         }
-        self.joiners.front().or_else(|| {
-            let mut leavers = self.gone.iter().chain(&self.politely);
-            leavers.find_map(|leaver| leaver.node.as_ref())
+        self.joining_nodes.front().or_else(|| {
+            let mut leaving_nodes = self.gone.iter().chain(&self.politely);
+            leaving_nodes.find_map(|leaving_node| leaving_node.node.as_ref())
         })
     }
 
     /// Whether removed nodes may be cleaned up now. This has to wait while the cluster has two voters and another change follows.
     fn may_clear(&self) -> bool {
-        let more = !self.joiners.is_empty() || !self.gone.is_empty() || !self.politely.is_empty();
+        let more =
+            !self.joining_nodes.is_empty() || !self.gone.is_empty() || !self.politely.is_empty();
         self.voters != NO_RESTING_PLACE || !more
     }
 }
@@ -86,29 +87,29 @@ impl Convergence<'_> {
         &self,
         draft: &mut Draft,
         first: &NodeName,
-        joiners: Vec<NodeName>,
-        leavers: Vec<Leaver>,
+        joining_nodes: Vec<NodeName>,
+        leaving_nodes: Vec<LeavingNode>,
     ) -> Result<(), Refusal> {
         // Which node may join depends on whether members that do not respond are removed.
         if draft.unsettled {
             return Ok(());
         }
-        if self.founding.is_none() {
-            self.none_emptied(&joiners)?;
+        if self.bootstrap.is_none() {
+            self.none_emptied(&joining_nodes)?;
         }
-        let (voting, joiners): (Vec<_>, Vec<_>) = joiners
+        let (voting, joining_nodes): (Vec<_>, Vec<_>) = joining_nodes
             .into_iter()
             .partition(|node| self.voters.contains(node));
         // A join that was interrupted after the promotion is finished before anything else.
         for node in &voting {
-            let leavers = self.sharers(leavers.iter());
-            self.join(draft, first, node, &leavers)?;
+            let leaving_nodes = self.sharers(leaving_nodes.iter());
+            self.join(draft, first, node, &leaving_nodes)?;
         }
-        self.rehearse(draft, &joiners)?;
-        self.issue(draft, first, &joiners);
-        if leavers.is_empty() {
-            for node in self.in_flight_first(joiners) {
-                if self.founding.is_none() {
+        self.render_manifests(draft, &joining_nodes)?;
+        self.issue(draft, first, &joining_nodes);
+        if leaving_nodes.is_empty() {
+            for node in self.in_flight_first(joining_nodes) {
+                if self.bootstrap.is_none() {
                     self.foresee(draft, &Change::AddVoter { node: node.clone() })?;
                 }
                 self.join(draft, first, &node, &BTreeSet::new())?;
@@ -118,16 +119,16 @@ impl Convergence<'_> {
         let quorum = self.quorum()?;
         let mut queue = Queue {
             voters: quorum.voter_count(),
-            joiners: self.in_flight_first(joiners).into(),
+            joining_nodes: self.in_flight_first(joining_nodes).into(),
             gone: VecDeque::new(),
             politely: VecDeque::new(),
             left: VecDeque::new(),
         };
-        for leaver in leavers {
-            match leaver.way {
-                Way::Left => queue.left.push_back(leaver),
-                Way::Politely => queue.politely.push_back(leaver),
-                Way::Sick | Way::Silently(_) => queue.gone.push_back(leaver),
+        for leaving_node in leaving_nodes {
+            match leaving_node.way {
+                Way::Left => queue.left.push_back(leaving_node),
+                Way::Politely => queue.politely.push_back(leaving_node),
+                Way::Sick | Way::Silently(_) => queue.gone.push_back(leaving_node),
             }
         }
         self.in_turn(&mut queue.politely, &quorum);
@@ -135,22 +136,24 @@ impl Convergence<'_> {
             if queue.may_clear() {
                 // The same order in which a new plan finds them when all of them are removed, whichever was removed first.
                 let left = queue.left.make_contiguous();
-                left.sort_by_key(|leaver| (leaver.node.is_none(), leaver.node.clone()));
-                while let Some(leaver) = queue.left.pop_front() {
-                    self.clear_away(draft, first, &leaver);
+                left.sort_by_key(|leaving_node| {
+                    (leaving_node.node.is_none(), leaving_node.node.clone())
+                });
+                while let Some(leaving_node) = queue.left.pop_front() {
+                    self.clear_away(draft, first, &leaving_node);
                 }
             }
             match queue.next() {
                 None => return Ok(()),
                 Some(Turn::Join(node)) => {
                     self.foresee(draft, &Change::AddVoter { node: node.clone() })?;
-                    let leavers = self.sharers(queue.politely.iter());
-                    self.join(draft, first, &node, &leavers)?;
+                    let leaving_nodes = self.sharers(queue.politely.iter());
+                    self.join(draft, first, &node, &leaving_nodes)?;
                     queue.voters += 1;
                 }
-                Some(Turn::Remove(leaver)) => {
-                    let next = queue.follows().filter(|_| leaver.votes()).cloned();
-                    if let Some(member) = &leaver.member {
+                Some(Turn::Remove(leaving_node)) => {
+                    let next = queue.follows().filter(|_| leaving_node.votes()).cloned();
+                    if let Some(member) = &leaving_node.member {
                         let change = Change::RemoveMember {
                             id: member.id,
                             next: next.clone(),
@@ -158,44 +161,44 @@ impl Convergence<'_> {
                         self.foresee(draft, &change)?;
                     }
                     let (voters, others) = (queue.voters, &queue.politely);
-                    self.remove(draft, first, &leaver, voters, next.as_ref(), others);
-                    queue.voters -= usize::from(leaver.votes());
-                    queue.left.push_back(leaver);
+                    self.remove(draft, first, &leaving_node, voters, next.as_ref(), others);
+                    queue.voters -= usize::from(leaving_node.votes());
+                    queue.left.push_back(leaving_node);
                 }
             }
         }
     }
 
     /// Renders the manifests of all joining nodes, and compares them with those of the control-plane nodes. This comes before any change to etcd.
-    pub(in crate::planner) fn rehearse(
+    pub(in crate::planner) fn render_manifests(
         &self,
         draft: &mut Draft,
-        joiners: &[NodeName],
+        joining_nodes: &[NodeName],
     ) -> Result<(), Refusal> {
-        for refusal in self.swapping(joiners)? {
+        for refusal in self.swapping(joining_nodes)? {
             draft.refuse(refusal);
         }
-        let rehearsed = |node: &NodeName| {
+        let rendered = |node: &NodeName| {
             HostState::ManifestsRendered(state::ManifestsRendered {
                 settings: self.settings.clone(),
                 node: self.peer(node),
             })
         };
-        let rehearsals: Vec<Step> = joiners
+        let dry_runs: Vec<Step> = joining_nodes
             .iter()
-            .map(|node| self.host(node, rehearsed(node), Reason::Compares))
+            .map(|node| self.host(node, rendered(node), Reason::Compares))
             .collect();
-        let stands = |step: &Step| match step.status(self.seen) {
-            Status::Reached(_) => !draft.may_fall(step),
+        let is_satisfied = |step: &Step| match step.status(self.seen) {
+            Status::Reached(_) => !draft.may_regress(step),
             Status::Differs(_) | Status::Unknown(_) => false,
         };
-        for (node, step) in joiners.iter().zip(&rehearsals) {
-            if stands(step) {
-                guard::like_the_masters(self.seen, node, &self.intent.accepted)?;
+        for (node, step) in joining_nodes.iter().zip(&dry_runs) {
+            if is_satisfied(step) {
+                guard::like_the_control_plane_nodes(self.seen, node, &self.intent.accepted)?;
             }
         }
         // A conversion does this before it changes anything, so the plan may have these steps already.
-        let rehearsals = rehearsals
+        let dry_runs = dry_runs
             .into_iter()
             .filter(|step| !draft.plans(step))
             .collect();
@@ -203,21 +206,21 @@ impl Convergence<'_> {
             self.seen,
             "Compare the manifests of the new nodes",
             None,
-            rehearsals,
+            dry_runs,
         );
         Ok(())
     }
 
     /// Refuses joining nodes with swap if the kubelet configuration of an existing cluster does not allow swap. Such a member would be added and
     /// never run.
-    fn swapping(&self, joiners: &[NodeName]) -> Result<Vec<Refusal>, Refusal> {
+    fn swapping(&self, joining_nodes: &[NodeName]) -> Result<Vec<Refusal>, Refusal> {
         let mut found = Vec::new();
         if self.settings.adopted.is_none() {
             return Ok(found);
         }
         let mut kubelet = self.settings.kubelet();
         // A machine that does not exist yet is checked after it was created.
-        for (node, facts) in joiners
+        for (node, facts) in joining_nodes
             .iter()
             .filter_map(|node| Some((node, self.seen.host(node).ok()?)))
         {
@@ -233,7 +236,7 @@ impl Convergence<'_> {
                         what: format!("swap on {node}"),
                         seen: "it is in use".into(),
                         way: format!("the cluster's kubelets do not start with swap: {WAY}"),
-                        mendable: true,
+                        fixable: true,
                     }
                 } else {
                     Refusal::UnfitHost {
@@ -257,16 +260,16 @@ impl Convergence<'_> {
         &self,
         draft: &mut Draft,
         first: &NodeName,
-        joiners: &[NodeName],
+        joining_nodes: &[NodeName],
     ) {
         let mut certificates = Vec::new();
-        for node in joiners {
+        for node in joining_nodes {
             let authority = HostState::Authority(state::Authority {
-                founding: None,
+                bootstrap: None,
                 of: Some(first.clone()),
             });
             certificates.push(Step {
-                handover: Some(Handover::CaSet {
+                secret_transfer: Some(SecretTransfer::CaSet {
                     from: first.clone(),
                 }),
                 ..self.host(node, authority, Reason::Joins)
@@ -282,8 +285,8 @@ impl Convergence<'_> {
     }
 
     /// Refuses the plan if the host of a voter that leaves cannot be reset. Otherwise the plan would stop half way, after the replacement has joined.
-    pub(in crate::planner) fn foresee_reset(&self, draft: &mut Draft, leaver: &Leaver) {
-        let node = leaver.node.as_ref().filter(|_| leaver.votes());
+    pub(in crate::planner) fn foresee_reset(&self, draft: &mut Draft, leaving_node: &LeavingNode) {
+        let node = leaving_node.node.as_ref().filter(|_| leaving_node.votes());
         if let Some(Err(refusal)) = node.map(|node| guard::can_be_reset(self.seen, node)) {
             draft.refuse(refusal);
         }
@@ -303,26 +306,26 @@ impl Convergence<'_> {
     }
 
     /// Puts nodes first that are in etcd's member list already: their joins must be finished before another one begins.
-    fn in_flight_first(&self, mut joiners: Vec<NodeName>) -> Vec<NodeName> {
+    fn in_flight_first(&self, mut joining_nodes: Vec<NodeName>) -> Vec<NodeName> {
         let quorum = self.quorum().ok();
-        joiners.sort_by_key(|node| {
+        joining_nodes.sort_by_key(|node| {
             let url = self.peer(node).peer_url();
             let in_flight = quorum
                 .as_ref()
                 .is_some_and(|quorum| quorum.by_peer_url(&url).is_some());
             !in_flight
         });
-        joiners
+        joining_nodes
     }
 
     /// Sorts the healthy members that leave. Followers come before the leader, which causes one election instead of several. Among followers the
     /// highest name comes first, because hosts were numbered in the order in which they joined. A removal that has begun continues first.
-    fn in_turn(&self, leavers: &mut VecDeque<Leaver>, quorum: &Quorum) {
-        let leads = |leaver: &Leaver| {
-            let member = leaver.member.as_ref();
+    fn in_turn(&self, leaving_nodes: &mut VecDeque<LeavingNode>, quorum: &Quorum) {
+        let leads = |leaving_node: &LeavingNode| {
+            let member = leaving_node.member.as_ref();
             member.is_some_and(|member| Some(member.id) == quorum.leader)
         };
-        leavers.make_contiguous().sort_by(|a, b| {
+        leaving_nodes.make_contiguous().sort_by(|a, b| {
             (!self.is_leaving(a), leads(a))
                 .cmp(&(!self.is_leaving(b), leads(b)))
                 .then_with(|| b.node.cmp(&a.node))
@@ -330,8 +333,8 @@ impl Convergence<'_> {
     }
 
     /// Whether its removal has begun: its clients were already moved to other nodes.
-    fn is_leaving(&self, leaver: &Leaver) -> bool {
-        let Some(node) = &leaver.node else {
+    fn is_leaving(&self, leaving_node: &LeavingNode) -> bool {
+        let Some(node) = &leaving_node.node else {
             return false;
         };
         let ended = self.seen.host(node).is_ok_and(|facts| {

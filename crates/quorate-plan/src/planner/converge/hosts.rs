@@ -63,13 +63,14 @@ impl Convergence<'_> {
                     HostState::Keepalived(state::Keepalived {}),
                     Reason::Prerequisite,
                 ));
-                steps.push(balancer(ports::BALANCER_ON_MASTER));
+                steps.push(balancer(ports::BALANCER_ON_CONTROL_PLANE));
             }
             match role {
                 Role::Balancer => steps.push(balancer(self.spec.endpoint.port)),
                 // Another tool installed the node on this host. It already runs and stays as it is, unless this plan resets the host.
                 Role::ControlPlane | Role::Worker
-                    if situation::foreign(self.seen, node) && !draft.unmade.contains(node) => {}
+                    if situation::foreign(self.seen, node)
+                        && !draft.to_be_removed.contains(node) => {}
                 Role::ControlPlane | Role::Worker => {
                     // The disk comes first, because its content may be a reason to refuse. etcd still lists the old member of a reinstalled initial
                     // member, so its disk is prepared later.
@@ -103,10 +104,10 @@ impl Convergence<'_> {
         }
         let redirected = |node: &NodeName| {
             let facts = self.seen.host(node).ok()?;
-            let sight = facts.endpoint.get().ok()?.as_ref()?;
+            let view = facts.endpoint.get().ok()?.as_ref()?;
             // The owner's lines come before Quorate's, so clients keep their address.
-            let listed = sight.hosts_lines.get().is_ok_and(|lines| !lines.is_empty());
-            Some(!listed && !sight.resolves.is_empty() && !sight.resolves.contains(&address))
+            let listed = view.hosts_lines.get().is_ok_and(|lines| !lines.is_empty());
+            Some(!listed && !view.resolves.is_empty() && !view.resolves.contains(&address))
         };
         let nodes = self
             .spec
@@ -134,7 +135,7 @@ impl Convergence<'_> {
                 nodes.join(", ")
             ),
             way,
-            mendable: true,
+            fixable: true,
         })
     }
 
@@ -156,7 +157,7 @@ impl Convergence<'_> {
         let joined = self.seen.host(node).is_ok_and(|facts| {
             matches!(facts.kubeconfigs.get(), Ok(files) if files.contains_key("kubelet.conf"))
         });
-        let runs = joined && !draft.unmade.contains(node);
+        let runs = joined && !draft.to_be_removed.contains(node);
         if role != Role::Balancer && !runs {
             settings.insert("net.bridge.bridge-nf-call-iptables".into(), "1".into());
         }
@@ -196,7 +197,7 @@ impl Convergence<'_> {
             id: self.intent.bundle.id.clone(),
         })];
         // Components on hosts of a serving cluster are updated one host after the other: see [`super::renewing`].
-        if draft.unmade.contains(node) || !self.serves_with_others(node) {
+        if draft.to_be_removed.contains(node) || !self.serves_with_others(node) {
             ensures.push(self.installed().into());
         }
         match self.images(draft, node, role) {

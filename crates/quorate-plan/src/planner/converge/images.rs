@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     Goal, NodeName,
+    dry_run::FILES,
     image::canonical,
     planner::draft::Draft,
-    rehearsal::FILES,
     seen::Missing,
     spec::{Cni, Role},
     state::{self, HostState},
@@ -86,7 +86,7 @@ impl Convergence<'_> {
             let facts = self.seen.host(node).ok()?;
             Some(facts.kubeconfigs.get().ok()?.contains_key("kubelet.conf"))
         };
-        !draft.unmade.contains(node) && joined().unwrap_or(false)
+        !draft.to_be_removed.contains(node) && joined().unwrap_or(false)
     }
 
     /// A control-plane node that serves, other than this one.
@@ -127,9 +127,9 @@ impl Convergence<'_> {
         let mut found = api.node_images.get()?.clone();
         if role == Role::ControlPlane {
             let running = self.seen.host(source)?.manifests.get()?;
-            let rehearsed = self.seen.host(node).and_then(|facts| facts.rehearsed.get());
-            let rehearsed = rehearsed.ok().and_then(Option::as_ref);
-            let manifests = [Some(running), rehearsed.map(|rendered| &rendered.manifests)];
+            let rendered = self.seen.host(node).and_then(|facts| facts.rendered.get());
+            let rendered = rendered.ok().and_then(Option::as_ref);
+            let manifests = [Some(running), rendered.map(|dry_run| &dry_run.manifests)];
             for manifests in manifests.into_iter().flatten() {
                 let own = FILES.iter().filter_map(|file| manifests.get(*file));
                 found.extend(own.map(|manifest| manifest.image.clone()));

@@ -1,4 +1,4 @@
-//! Plans how nodes leave the cluster. Start at [`Leaver`]. [`Convergence::strangers`] finds the members that the cluster file no longer names.
+//! Plans how nodes leave the cluster. Start at [`LeavingNode`]. [`Convergence::members_to_remove`] finds the members that the cluster file no longer names.
 //!
 //! A healthy node leaves in this order, so that clients notice nothing: leadership moves to another member, the load balancers forward to other
 //! nodes, its API server stops (and removes itself from the `kubernetes` service), its etcd member is removed, its Node object is deleted, and its
@@ -18,7 +18,7 @@ use crate::{
     observation::{ApiView, Power, Target},
     planner::{
         draft::Draft,
-        leaver::{Leaver, Way, addresses, carries_mark},
+        leaving_node::{LeavingNode, Way, addresses, has_marker},
         records, situation,
     },
     quorum::Quorum,
@@ -32,7 +32,10 @@ impl Convergence<'_> {
     ///
     /// # Errors
     /// [`Refusal::LearnerPresent`] and [`Refusal::MemberUnstarted`] if one of them never voted: another command rolls that back.
-    pub(in crate::planner) fn strangers(&self, draft: &mut Draft) -> Result<Vec<Leaver>, Refusal> {
+    pub(in crate::planner) fn members_to_remove(
+        &self,
+        draft: &mut Draft,
+    ) -> Result<Vec<LeavingNode>, Refusal> {
         let quorum = self.quorum()?;
         let named: BTreeSet<String> = self.spec.peers().iter().map(Peer::peer_url).collect();
         let mut found = Vec::new();
@@ -55,7 +58,7 @@ impl Convergence<'_> {
                     command: None,
                 });
             }
-            found.extend(Leaver::of_member(
+            found.extend(LeavingNode::of_member(
                 self.intent,
                 self.seen,
                 &quorum,
@@ -79,14 +82,18 @@ impl Convergence<'_> {
     pub(in crate::planner) fn left_behind(
         &self,
         quorum: &Quorum,
-        leaving: &[Leaver],
-    ) -> Vec<Leaver> {
+        leaving: &[LeavingNode],
+    ) -> Vec<LeavingNode> {
         let mut left: BTreeMap<NodeName, BTreeSet<IpAddr>> = BTreeMap::new();
         let mut taken: BTreeSet<IpAddr> = self
             .spec
             .machines()
             .map(|(_, machine, _)| machine.address)
-            .chain(leaving.iter().flat_map(|leaver| leaver.addresses.clone()))
+            .chain(
+                leaving
+                    .iter()
+                    .flat_map(|leaving_node| leaving_node.addresses.clone()),
+            )
             .collect();
         let mut members: BTreeSet<String> = BTreeSet::new();
         for member in quorum.members.values() {
@@ -98,9 +105,9 @@ impl Convergence<'_> {
                 || members.contains(node.as_str())
                 || leaving
                     .iter()
-                    .any(|leaver| leaver.node.as_ref() == Some(node))
+                    .any(|leaving_node| leaving_node.node.as_ref() == Some(node))
         };
-        for (node, machine) in &self.intent.retired {
+        for (node, machine) in &self.intent.removed_from_spec {
             if !known(node) && !taken.contains(&machine.address) {
                 left.entry(node.clone())
                     .or_default()
@@ -139,13 +146,13 @@ impl Convergence<'_> {
             }
         }
         taken.extend(left.values().flatten());
-        let mut found: Vec<Leaver> = left
+        let mut found: Vec<LeavingNode> = left
             .into_iter()
-            .map(|(node, addresses)| Leaver::left(Some(node), addresses))
+            .map(|(node, addresses)| LeavingNode::left(Some(node), addresses))
             .collect();
         if let Some(Ok(endpoints)) = api.map(|api| api.endpoints.get()) {
             let nameless = endpoints.difference(&taken);
-            found.extend(nameless.map(|address| Leaver::left(None, [*address].into())));
+            found.extend(nameless.map(|address| LeavingNode::left(None, [*address].into())));
         }
         found
     }
@@ -156,26 +163,34 @@ impl Convergence<'_> {
         &self,
         draft: &mut Draft,
         first: &NodeName,
-        leaver: &Leaver,
+        leaving_node: &LeavingNode,
         voters: usize,
         next: Option<&NodeName>,
-        next_to_go: impl IntoIterator<Item = &'l Leaver>,
+        next_to_go: impl IntoIterator<Item = &'l LeavingNode>,
     ) {
-        let Some(member) = &leaver.member else { return };
+        let Some(member) = &leaving_node.member else {
+            return;
+        };
         let change = Some(Change::RemoveMember {
             id: member.id,
             next: next.cloned(),
         });
-        let because = || leaver.because(&self.leaves);
-        let titled = |what: &str| format!("Remove {}: {what}", leaver.label());
+        let because = || leaving_node.because(&self.leaves);
+        let titled = |what: &str| format!("Remove {}: {what}", leaving_node.label());
         let mut steps = Vec::new();
-        let politely = leaver.way == Way::Politely;
-        self.foresee_reset(draft, leaver);
-        if let Some(node) = leaver.node.as_ref().filter(|_| politely) {
+        let politely = leaving_node.way == Way::Politely;
+        self.foresee_reset(draft, leaving_node);
+        if let Some(node) = leaving_node.node.as_ref().filter(|_| politely) {
             self.target_told(draft, node);
             let due = draft.planning_stages.is_empty();
-            let stands = records::of_leaver(self.intent, self.seen, node, &leaver.addresses, due);
-            if let Err(refusal) = stands {
+            let is_satisfied = records::of_leaving_node(
+                self.intent,
+                self.seen,
+                node,
+                &leaving_node.addresses,
+                due,
+            );
+            if let Err(refusal) = is_satisfied {
                 draft.refuse(refusal);
             }
         }
@@ -183,8 +198,8 @@ impl Convergence<'_> {
         let leads = self
             .quorum()
             .is_ok_and(|quorum| quorum.leader == Some(member.id));
-        let moves = voters > 1 && (politely || (leaver.way == Way::Sick && leads));
-        if let Some(node) = leaver.node.as_ref().filter(|_| moves) {
+        let moves = voters > 1 && (politely || (leaving_node.way == Way::Sick && leads));
+        if let Some(node) = leaving_node.node.as_ref().filter(|_| moves) {
             let to = self.spec.peers().into_iter();
             let moved = HostState::LeaderMoved(state::LeaderMoved {
                 member: member.id,
@@ -192,10 +207,10 @@ impl Convergence<'_> {
             });
             steps.push(self.host(node, moved, because()));
         }
-        let unshared = self.give_up(draft, leaver, next_to_go, &because());
+        let unshared = self.give_up(draft, leaving_node, next_to_go, &because());
         let title = titled("stop sharing the address");
         draft.stage(self.seen, &title, change.clone(), unshared);
-        let gone = self.backend_gone(leaver, because());
+        let gone = self.backend_removed(leaving_node, because());
         steps.extend(gone.into_iter().filter(|step| !draft.plans(step)));
         draft.stage(
             self.seen,
@@ -203,7 +218,7 @@ impl Convergence<'_> {
             change.clone(),
             steps,
         );
-        if let Some(node) = leaver.node.as_ref().filter(|_| politely) {
+        if let Some(node) = leaving_node.node.as_ref().filter(|_| politely) {
             let ended =
                 HostState::ControlPlaneStopped(state::ControlPlaneStopped { member: member.id });
             let steps = vec![self.host(node, ended, because())];
@@ -222,8 +237,12 @@ impl Convergence<'_> {
         draft.stage(self.seen, &titled("remove it from etcd"), change, steps);
     }
 
-    pub(in crate::planner) fn backend_gone(&self, leaver: &Leaver, because: Reason) -> Vec<Step> {
-        let Some(backend) = &leaver.node else {
+    pub(in crate::planner) fn backend_removed(
+        &self,
+        leaving_node: &LeavingNode,
+        because: Reason,
+    ) -> Vec<Step> {
+        let Some(backend) = &leaving_node.node else {
             return Vec::new();
         };
         // If the node has a load balancer itself, that one is removed together with the node.
@@ -245,24 +264,24 @@ impl Convergence<'_> {
         &self,
         draft: &mut Draft,
         first: &NodeName,
-        leaver: &Leaver,
+        leaving_node: &LeavingNode,
     ) {
-        self.clear_places(draft, first, leaver);
-        let reset = self.reset(draft, leaver);
-        let off = self.machine_off(leaver, reset.is_some());
+        self.clear_places(draft, first, leaving_node);
+        let reset = self.reset(draft, leaving_node);
+        let off = self.machine_off(leaving_node, reset.is_some());
         if let Some(reset) = reset {
-            let title = format!("Remove {}: reset the host", leaver.label());
+            let title = format!("Remove {}: reset the host", leaving_node.label());
             draft.stage(self.seen, &title, None, vec![reset]);
         }
         if let Some(off) = off {
-            let title = format!("Remove {}: stop its machine", leaver.label());
+            let title = format!("Remove {}: stop its machine", leaving_node.label());
             draft.stage(self.seen, &title, None, vec![off]);
         }
     }
 
     /// Stops a machine that Quorate created and that is no longer needed, after nothing of the cluster is left on it.
-    fn machine_off(&self, leaver: &Leaver, is_reset: bool) -> Option<Step> {
-        let node = leaver.node.as_ref()?;
+    fn machine_off(&self, leaving_node: &LeavingNode, is_reset: bool) -> Option<Step> {
+        let node = leaving_node.node.as_ref()?;
         if !self.spec.local() || self.spec.machine(node).is_some() {
             return None;
         }
@@ -271,14 +290,14 @@ impl Convergence<'_> {
             // A frozen machine stays as it is: an operator froze it.
             Power::Absent | Power::Off | Power::Frozen => return None,
         }
-        let blank = match self.seen.host(node).and_then(|facts| facts.mark.get()) {
+        let empty = match self.seen.host(node).and_then(|facts| facts.mark.get()) {
             Ok(mark) => mark.is_none(),
             Err(_) => false,
         };
-        (is_reset || blank).then(|| Step {
+        (is_reset || empty).then(|| Step {
             on: Place::Operator,
             ensure: Ensure::Infra(InfraState::MachineOff { node: node.clone() }),
-            handover: None,
+            secret_transfer: None,
             because: Reason::LeftBehind,
         })
     }
@@ -289,36 +308,39 @@ impl Convergence<'_> {
         &self,
         draft: &mut Draft,
         first: &NodeName,
-        leaver: &Leaver,
+        leaving_node: &LeavingNode,
     ) {
-        let title = format!("Remove {}: delete its node and addresses", leaver.label());
+        let title = format!(
+            "Remove {}: delete its node and addresses",
+            leaving_node.label()
+        );
         let mut steps = Vec::new();
-        if leaver.member.is_none() {
-            steps.extend(self.backend_gone(leaver, Reason::LeftBehind));
+        if leaving_node.member.is_none() {
+            steps.extend(self.backend_removed(leaving_node, Reason::LeftBehind));
         }
-        steps.extend(self.peer_gone(leaver));
-        if !leaver.addresses.is_empty() {
+        steps.extend(self.peer_removed(leaving_node));
+        if !leaving_node.addresses.is_empty() {
             let gone = HostState::EndpointRemoved(state::EndpointRemoved {
-                addresses: leaver.addresses.clone(),
+                addresses: leaving_node.addresses.clone(),
             });
             steps.push(self.host(first, gone, Reason::LeftBehind));
         }
-        if let Some(node) = &leaver.node {
+        if let Some(node) = &leaving_node.node {
             let gone = HostState::NodeDeleted(state::NodeDeleted { node: node.clone() });
             steps.push(self.host(first, gone, Reason::LeftBehind));
         }
         draft.stage(self.seen, &title, None, steps);
     }
 
-    fn reset(&self, draft: &mut Draft, leaver: &Leaver) -> Option<Step> {
-        let node = leaver.node.as_ref()?;
+    fn reset(&self, draft: &mut Draft, leaving_node: &LeavingNode) -> Option<Step> {
+        let node = leaving_node.node.as_ref()?;
         let machine = self.intent.machine(node)?;
         let step = self.reset_of(node, machine.address);
-        match leaver.way {
+        match leaving_node.way {
             Way::Politely | Way::Sick => Some(step),
             Way::Silently(_) => None,
             Way::Left => match self.seen.hosts.get(node)? {
-                Seen::Known { value, .. } => carries_mark(self.intent, value).then_some(step),
+                Seen::Known { value, .. } => has_marker(self.intent, value).then_some(step),
                 Seen::Unknown(_) => {
                     match host_account(self.seen, node) {
                         Account::Gone(_) => {}

@@ -21,8 +21,8 @@ impl Convergence<'_> {
     /// Whether that host runs a node of a serving cluster, on a container runtime that Quorate installed for it. Starting a container runtime that
     /// does not run interrupts nothing.
     pub(super) fn serves_with_others(&self, node: &NodeName) -> bool {
-        let is_master = self.spec.control_plane.contains_key(node);
-        if self.founding.is_some() || (is_master && !self.voters.contains(node)) {
+        let is_control_plane = self.spec.control_plane.contains_key(node);
+        if self.bootstrap.is_some() || (is_control_plane && !self.voters.contains(node)) {
             return false;
         }
         let Ok(facts) = self.seen.host(node) else {
@@ -36,9 +36,11 @@ impl Convergence<'_> {
 
     /// Updates the components of hosts that serve. This comes last: all joins and removals are done, so all voters are there.
     pub(super) fn renew(&self, draft: &mut Draft) {
-        let serving =
-            |node: &&NodeName| !draft.unmade.contains(*node) && self.serves_with_others(node);
-        let masters: Vec<&NodeName> = self.spec.control_plane.keys().filter(serving).collect();
+        let serving = |node: &&NodeName| {
+            !draft.to_be_removed.contains(*node) && self.serves_with_others(node)
+        };
+        let control_plane_nodes: Vec<&NodeName> =
+            self.spec.control_plane.keys().filter(serving).collect();
         let workers: Vec<Option<&NodeName>> = self
             .spec
             .workers
@@ -48,8 +50,11 @@ impl Convergence<'_> {
         let outdated =
             |node: &&NodeName| !matches!(self.renewal(node).status(self.seen), Status::Reached(_));
         // The nodes before the last outdated one may still be restarting, and the next one waits for them.
-        let last = masters.iter().rposition(outdated);
-        for node in masters.iter().take(last.map_or(0, |last| last + 1)) {
+        let last = control_plane_nodes.iter().rposition(outdated);
+        for node in control_plane_nodes
+            .iter()
+            .take(last.map_or(0, |last| last + 1))
+        {
             let serves = HostState::Serving(state::Serving {
                 node: self.peer(node),
             });

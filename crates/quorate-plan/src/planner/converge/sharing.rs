@@ -12,7 +12,7 @@ use crate::{
     kubeadm::Peer,
     planner::{
         draft::Draft,
-        leaver::{Leaver, Way},
+        leaving_node::{LeavingNode, Way},
     },
     state::{self, HostState},
     step::{Reason, Step},
@@ -24,11 +24,11 @@ impl Convergence<'_> {
     /// Hosts with load balancers that steps can be planned for. A control-plane node that does not respond does not delay the others: it gets its
     /// steps when it responds again.
     pub(in crate::planner) fn balancers(&self) -> impl Iterator<Item = &NodeName> {
-        let are_masters = self.spec.shared_address().is_some();
+        let are_control_plane = self.spec.shared_address().is_some();
         self.spec
             .balancers()
             .map(|(node, _)| node)
-            .filter(move |node| !are_masters || self.seen.host(node).is_ok())
+            .filter(move |node| !are_control_plane || self.seen.host(node).is_ok())
     }
 
     /// These control-plane nodes begin to share the address, once their load balancers have a backend.
@@ -39,15 +39,17 @@ impl Convergence<'_> {
         draft.stage(self.seen, TITLE, None, steps.collect());
     }
 
-    /// A joining node begins to share the address, after the nodes that already share it have it as a peer. `leavers` will be removed later.
+    /// A joining node begins to share the address, after the nodes that already share it have it as a peer. `leaving_nodes` will be removed later.
     pub(in crate::planner) fn share_as_well(
         &self,
         draft: &mut Draft,
         node: &NodeName,
-        leavers: &BTreeSet<Peer>,
+        leaving_nodes: &BTreeSet<Peer>,
     ) {
         let others = self.voters.iter().filter(|other| *other != node);
-        let others = others.map(|other| self.peer(other)).chain(leavers.clone());
+        let others = others
+            .map(|other| self.peer(other))
+            .chain(leaving_nodes.clone());
         let shares = |other: &Peer| {
             let sharing = self.seen.host(&other.name).map(|facts| &facts.sharing);
             matches!(sharing, Ok(Seen::Known { value, .. }) if value.share.is_some())
@@ -59,17 +61,17 @@ impl Convergence<'_> {
         let steps = steps.collect();
         let title = format!("Add {node} as a peer of the shared address");
         draft.stage(self.seen, &title, None, steps);
-        let step = self.shared_address(&self.peer(node), leavers);
+        let step = self.shared_address(&self.peer(node), leaving_nodes);
         draft.stage(self.seen, TITLE, None, step.into_iter().collect());
     }
 
     /// `None`: the control-plane nodes share no address.
-    fn shared_address(&self, node: &Peer, leavers: &BTreeSet<Peer>) -> Option<Step> {
+    fn shared_address(&self, node: &Peer, leaving_nodes: &BTreeSet<Peer>) -> Option<Step> {
         let ensure = HostState::SharedAddress(state::SharedAddress {
             node: node.clone(),
             address: self.spec.shared_address()?,
             port: self.spec.endpoint.port,
-            peers: self.spec.peers().union(leavers).cloned().collect(),
+            peers: self.spec.peers().union(leaving_nodes).cloned().collect(),
         });
         Some(self.host(&node.name, ensure, Reason::Ready))
     }
@@ -77,14 +79,14 @@ impl Convergence<'_> {
     /// The nodes that leave and may hold the address until they are removed.
     pub(in crate::planner) fn sharers<'l>(
         &self,
-        leavers: impl Iterator<Item = &'l Leaver>,
+        leaving_nodes: impl Iterator<Item = &'l LeavingNode>,
     ) -> BTreeSet<Peer> {
-        leavers
-            .filter(|leaver| leaver.way == Way::Politely)
-            .filter_map(|leaver| {
+        leaving_nodes
+            .filter(|leaving_node| leaving_node.way == Way::Politely)
+            .filter_map(|leaving_node| {
                 Some(Peer {
-                    name: leaver.node.clone()?,
-                    address: *leaver.addresses.first()?,
+                    name: leaving_node.node.clone()?,
+                    address: *leaving_node.addresses.first()?,
                 })
             })
             .collect()
@@ -98,36 +100,36 @@ impl Convergence<'_> {
     pub(in crate::planner) fn give_up<'l>(
         &self,
         draft: &Draft,
-        leaver: &Leaver,
-        next_to_go: impl IntoIterator<Item = &'l Leaver>,
+        leaving_node: &LeavingNode,
+        next_to_go: impl IntoIterator<Item = &'l LeavingNode>,
         because: &Reason,
     ) -> Vec<Step> {
         let others = next_to_go.into_iter();
         let others = others.filter_map(|other| self.unshare(other, because.clone()));
-        let own = self.unshare(leaver, because.clone());
+        let own = self.unshare(leaving_node, because.clone());
         let mut steps: Vec<Step> = own.into_iter().chain(others).collect();
         if !steps.is_empty() {
-            steps.extend(self.backend_gone(leaver, because.clone()));
+            steps.extend(self.backend_removed(leaving_node, because.clone()));
         }
         steps.retain(|step| !draft.plans(step));
         steps
     }
 
     /// A host that responds stops sharing the address before its API server stops.
-    fn unshare(&self, leaver: &Leaver, because: Reason) -> Option<Step> {
+    fn unshare(&self, leaving_node: &LeavingNode, because: Reason) -> Option<Step> {
         self.spec.shared_address()?;
-        match leaver.way {
+        match leaving_node.way {
             Way::Politely | Way::Sick => {}
             // If the host responds at all, it is reset.
             Way::Silently(_) | Way::Left => return None,
         }
         let gone = HostState::SharedAddressRemoved(state::SharedAddressRemoved {});
-        Some(self.host(leaver.node.as_ref()?, gone, because))
+        Some(self.host(leaving_node.node.as_ref()?, gone, because))
     }
 
     /// The other hosts remove a node from their peers if it left for good.
-    pub(in crate::planner) fn peer_gone(&self, leaver: &Leaver) -> Vec<Step> {
-        let (Some(_), Some(peer)) = (self.spec.shared_address(), &leaver.node) else {
+    pub(in crate::planner) fn peer_removed(&self, leaving_node: &LeavingNode) -> Vec<Step> {
+        let (Some(_), Some(peer)) = (self.spec.shared_address(), &leaving_node.node) else {
             return Vec::new();
         };
         // A node that joins again after a reset has the address that its peers know.

@@ -14,8 +14,8 @@ impl Convergence<'_> {
     /// Refuses to begin a bootstrap or a conversion while the state of the cloud load balancer is unknown: the run would stop at its first
     /// control-plane node.
     pub(in crate::planner) fn targets_told(&self, draft: &mut Draft) {
-        let masters = self.spec.control_plane.keys();
-        for node in masters.filter(|node| self.spec.instance(node).is_some()) {
+        let control_plane_nodes = self.spec.control_plane.keys();
+        for node in control_plane_nodes.filter(|node| self.spec.instance(node).is_some()) {
             if let Err(missing) = self.seen.target(node) {
                 draft.refuse(missing.into());
             }
@@ -34,7 +34,7 @@ impl Convergence<'_> {
         Some(Step {
             on: Place::Operator,
             ensure: Ensure::Infra(what(node.clone(), instance)),
-            handover: None,
+            secret_transfer: None,
             because,
         })
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use super::note::Note;
-use super::{Foreign, census, foreseen, inherited};
+use super::{Foreign, client_check, foreseen, inherited};
 use crate::{
     Goal, Intent, Missing, Observation, Refusal, Seen,
     observation::{HostMark, Stored},
@@ -24,7 +24,8 @@ pub enum Verdict {
     /// The cluster cannot be converted: no fix helps.
     NotConvertible,
     /// The facts that decide it were not observed.
-    Unseen,
+    #[serde(rename = "unseen")]
+    Unknown,
 }
 
 /// The assessment of a cluster.
@@ -79,7 +80,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Adoption {
             Ok(more) => notes.extend(more),
             Err(refusal) => add(&mut findings, refusal),
         }
-        match census::stored(&foreign) {
+        match client_check::stored(&foreign) {
             Ok(refusals) => {
                 for refusal in refusals {
                     match refusal {
@@ -116,9 +117,9 @@ pub fn assess_existing(intent: &Intent, seen: &Observation) -> Adoption {
     }));
     let seen = with_marks(intent, seen);
     let goals = |command: &str| -> Vec<Result<Goal, Missing>> {
-        let masters = intent.spec.control_plane.keys().cloned();
+        let control_plane_nodes = intent.spec.control_plane.keys().cloned();
         match command {
-            "replace" => masters
+            "replace" => control_plane_nodes
                 .map(|node| Goal::replace(intent, node, None, &seen))
                 .collect(),
             "repair" => vec![Ok(Goal::Repair)],
@@ -182,20 +183,13 @@ fn add(findings: &mut Vec<Refusal>, finding: Refusal) {
 }
 
 fn verdict(findings: &[Refusal]) -> Verdict {
-    let never = |finding: &Refusal| {
-        matches!(
-            finding,
-            Refusal::NotConvertible {
-                mendable: false,
-                ..
-            }
-        )
-    };
-    let unseen = |finding: &Refusal| finding.code() == RefusalCode::Missing;
+    let never =
+        |finding: &Refusal| matches!(finding, Refusal::NotConvertible { fixable: false, .. });
+    let unknown = |finding: &Refusal| finding.code() == RefusalCode::Missing;
     if findings.iter().any(never) {
         Verdict::NotConvertible
-    } else if findings.iter().any(unseen) {
-        Verdict::Unseen
+    } else if findings.iter().any(unknown) {
+        Verdict::Unknown
     } else if findings.is_empty() {
         Verdict::Ready
     } else {
@@ -208,18 +202,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_mended_is_no_fix() {
-        let obstacle = |mendable| Refusal::NotConvertible {
+    fn what_cannot_be_fixed_has_no_fix() {
+        let obstacle = |fixable| Refusal::NotConvertible {
             what: "x".into(),
             seen: "y".into(),
             way: "z".into(),
-            mendable,
+            fixable,
         };
         assert_eq!(verdict(&[]), Verdict::Ready);
         assert_eq!(verdict(&[obstacle(true)]), Verdict::ReadyAfterFixes);
         let both = [obstacle(true), obstacle(false)];
         assert_eq!(verdict(&both), Verdict::NotConvertible);
-        let unseen = Missing::not_looked("x").into();
-        assert_eq!(verdict(&[obstacle(true), unseen]), Verdict::Unseen);
+        let unknown = Missing::not_looked("x").into();
+        assert_eq!(verdict(&[obstacle(true), unknown]), Verdict::Unknown);
     }
 }

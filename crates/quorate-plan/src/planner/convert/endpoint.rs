@@ -52,8 +52,8 @@ pub(super) fn leads(foreign: &Foreign<'_>, draft: &mut Draft) -> Result<(), Miss
     }
     let mut resolves = BTreeSet::new();
     for node in &silent {
-        let sight = foreign.seen.host(node)?.endpoint.get()?.as_ref();
-        resolves.extend(sight.into_iter().flat_map(|sight| &sight.resolves).copied());
+        let view = foreign.seen.host(node)?.endpoint.get()?.as_ref();
+        resolves.extend(view.into_iter().flat_map(|view| &view.resolves).copied());
     }
     let original = &foreign.original;
     let address = SocketAddr::new(original.address, 6443);
@@ -126,8 +126,8 @@ pub(in crate::planner) fn needs_shared_address(foreign: &Foreign<'_>) -> Result<
         return Ok(false);
     }
     for node in foreign.proxies()? {
-        let sight = foreign.seen.host(&node)?.endpoint.get()?.as_ref();
-        if sight.is_some_and(|sight| sight.resolves.contains(&address)) {
+        let view = foreign.seen.host(&node)?.endpoint.get()?.as_ref();
+        if view.is_some_and(|view| view.resolves.contains(&address)) {
             return Ok(true);
         }
     }
@@ -152,9 +152,9 @@ fn is_answered(facts: &HostFacts) -> Result<bool, Missing> {
         return Ok(true);
     }
     // A host that has not joined has no CA to verify an API server with. There an accepted connection is enough.
-    let sight = facts.endpoint.get()?.as_ref();
+    let view = facts.endpoint.get()?.as_ref();
     Ok(facts.pki.get()?.cluster_ca.is_none()
-        && sight.is_some_and(|sight| sight.answer != EndpointAnswer::Nobody))
+        && view.is_some_and(|view| view.answer != EndpointAnswer::Nobody))
 }
 
 /// Refuses if the endpoint responds to workers, but not to the original control-plane node.

@@ -163,7 +163,7 @@ pub(super) fn fixes(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
                 way: format!(
                     "new control-plane nodes are created from kubeadm-config and would not have these flags: add them to {component}.extraArgs in the ConfigMap kube-system/kubeadm-config{files}"
                 ),
-                mendable: true,
+                fixable: true,
             });
         }
     }
@@ -333,13 +333,13 @@ fn files(foreign: &Foreign<'_>, note: &mut impl FnMut(&str, String)) -> Result<(
     if let Some(server) = manifests.get("kube-apiserver") {
         let named: Vec<&str> = server.files.keys().map(String::as_str).collect();
         if !named.is_empty() {
-            let joiners = foreign.intent.spec.control_plane.keys();
-            let joiners = joiners.filter(|node| !foreign.voters.contains(*node));
-            let joiners: Vec<&str> = joiners.map(|node| node.as_str()).collect();
+            let joining_nodes = foreign.intent.spec.control_plane.keys();
+            let joining_nodes = joining_nodes.filter(|node| !foreign.voters.contains(*node));
+            let joining_nodes: Vec<&str> = joining_nodes.map(|node| node.as_str()).collect();
             let what = format!(
                 "kube-apiserver reads {}: copy it to {} manually before they join, it may contain keys",
                 named.join(", "),
-                joiners.join(", ")
+                joining_nodes.join(", ")
             );
             note("files", what);
         }

@@ -10,18 +10,17 @@ use super::{Foreign, note::Note};
 use crate::{
     NodeName, Refusal,
     adopted::COMPONENTS,
+    dry_run::{FILES, NOTHING, kubelet_differences},
     inheritance::{self, Origin},
-    proxies,
-    rehearsal::{FILES, NOTHING, kubelet_differences},
-    secrets,
+    proxies, secrets,
     seen::Missing,
 };
 
 /// Control-plane nodes in the file that do not vote yet.
-fn joiners(foreign: &Foreign<'_>) -> Vec<NodeName> {
-    let masters = foreign.intent.spec.control_plane.keys();
-    let joiners = masters.filter(|node| !foreign.voters.contains(*node));
-    joiners.cloned().collect()
+fn joining_nodes(foreign: &Foreign<'_>) -> Vec<NodeName> {
+    let control_plane_nodes = foreign.intent.spec.control_plane.keys();
+    let joining_nodes = control_plane_nodes.filter(|node| !foreign.voters.contains(*node));
+    joining_nodes.cloned().collect()
 }
 
 fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> String {
@@ -34,7 +33,7 @@ fn fix(what: String, seen: String, way: String) -> Refusal {
         what,
         seen,
         way,
-        mendable: true,
+        fixable: true,
     }
 }
 
@@ -48,7 +47,7 @@ pub(super) fn kubelet(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
     };
     let told = foreign.settings()?.kubelet();
     let mut differing: BTreeMap<_, BTreeSet<NodeName>> = BTreeMap::new();
-    for node in joiners(foreign) {
+    for node in joining_nodes(foreign) {
         // A host that does not respond is a separate finding.
         let Ok(host) = foreign.seen.host(&node) else {
             continue;
@@ -63,10 +62,10 @@ pub(super) fn kubelet(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
     let first = &foreign.original.name;
     let found = differing.into_iter().map(|(difference, nodes)| {
         let (nodes, what) = (names(&nodes), difference.what);
-        let master: Vec<String> = difference.masters.into_iter().collect();
+        let control_plane_node: Vec<String> = difference.control_plane_nodes.into_iter().collect();
         let way = if !what.starts_with("--") {
             "new control-plane nodes use the ConfigMap kube-system/kubelet-config: set it there".to_owned()
-        } else if difference.joiner == NOTHING {
+        } else if difference.joining_node == NOTHING {
             format!(
                 "Quorate does not copy it: add it to KUBELET_EXTRA_ARGS in /etc/default/kubelet on {nodes}, and copy the files that it names"
             )
@@ -75,8 +74,8 @@ pub(super) fn kubelet(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
         };
         let seen = format!(
             "{} there, {} on {nodes}",
-            master.join(" or "),
-            difference.joiner
+            control_plane_node.join(" or "),
+            difference.joining_node
         );
         fix(format!("kubelet of {first}: {what}"), seen, way)
     });
@@ -214,13 +213,13 @@ pub(super) fn notes(foreign: &Foreign<'_>) -> Result<Vec<Note>, Refusal> {
             .filter(|mark| !registered.contains(&mark.as_str()))
         {
             let verb = if mark.contains(':') { "taint" } else { "label" };
-            let joiners = joiners(foreign);
-            let joiners: Vec<&str> = joiners.iter().map(NodeName::as_str).collect();
+            let joining_nodes = joining_nodes(foreign);
+            let joining_nodes: Vec<&str> = joining_nodes.iter().map(NodeName::as_str).collect();
             note(
                 "labels and taints",
                 format!(
                     "only {first} has {mark}: if the new control-plane nodes need it too, run `kubectl {verb} node {} {mark}` after they have joined",
-                    joiners.join(" ")
+                    joining_nodes.join(" ")
                 ),
             );
         }

@@ -8,11 +8,11 @@ use std::{
 use super::Foreign;
 use crate::{
     Intent, NodeName, Observation, Refusal,
+    dry_run::FILES,
     guard::needed_for_snapshot,
     observation::{LARGE_PACKETS_LOST, Manifest, ManifestFault},
     planner::repair,
     quorum::Quorum,
-    rehearsal::FILES,
     seen::Missing,
     spec::{BalancerSpec, Cni},
 };
@@ -22,7 +22,7 @@ fn obstacle(what: impl Into<String>, seen: impl Into<String>, way: impl Into<Str
         what: what.into(),
         seen: seen.into(),
         way: way.into(),
-        mendable: true,
+        fixable: true,
     }
 }
 
@@ -32,7 +32,7 @@ fn never(what: impl Into<String>, seen: impl Into<String>, way: impl Into<String
         what: what.into(),
         seen: seen.into(),
         way: way.into(),
-        mendable: false,
+        fixable: false,
     }
 }
 
@@ -70,12 +70,12 @@ pub(super) fn peer_urls(
     let [(id, member)] = quorum.members.iter().collect::<Vec<_>>()[..] else {
         return Ok(());
     };
-    let witness = intent
+    let observer = intent
         .spec
         .peers()
         .into_iter()
         .find(|peer| matches!(seen.etcd_at(&peer.name), Ok(Some(view)) if view.member == *id));
-    let Some(peer) = witness else {
+    let Some(peer) = observer else {
         return Ok(());
     };
     let wanted = peer.peer_url();
@@ -109,7 +109,7 @@ pub(super) fn all(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
             what,
             seen: one.seen,
             way: one.way,
-            mendable: one.mendable,
+            fixable: one.fixable,
         });
     }
     versions(foreign, &mut found)?;
@@ -465,8 +465,8 @@ fn blocked(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missin
         };
         let mut ways: BTreeMap<(&NodeName, IpAddr, &str), Vec<String>> = BTreeMap::new();
         for (address, why) in asked.blocked.get()? {
-            let masters = &spec.control_plane;
-            let to = masters
+            let control_plane_nodes = &spec.control_plane;
+            let to = control_plane_nodes
                 .iter()
                 .find(|(_, machine)| machine.address == address.ip());
             // Connections between existing voters are judged by the quorum.

@@ -159,7 +159,7 @@ pub(super) const BUGS: &[Bug] = &[
                 edited(intent, seen, |plan| {
                     change_steps(plan, |step| {
                         if matches!(of(step), Some(HostState::Authority(_))) {
-                            step.handover = None;
+                            step.secret_transfer = None;
                         }
                     });
                 })

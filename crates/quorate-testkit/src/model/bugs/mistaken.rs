@@ -25,7 +25,7 @@ pub(super) const BUGS: &[Bug] = &[
         name: "permits-at-even-counts",
         does: "goes on removing when the number of the file is reached, down to two",
         decisions: || Decisions {
-            plan: |intent, seen| plan(&with_one_master_less(intent), seen),
+            plan: |intent, seen| plan(&with_one_control_plane_node_less(intent), seen),
             // Its guards accept the removal if any node is named as the next one to join.
             permit: |seen, change, intent| {
                 permit_seeing(seen, &with_a_successor(change, seen), intent, |_| {})
@@ -144,10 +144,10 @@ fn by_prefix(plan: &mut Plan, seen: &Observation) {
     }
 }
 
-fn with_one_master_less(intent: &Intent) -> Intent {
+fn with_one_control_plane_node_less(intent: &Intent) -> Intent {
     let mut less = intent.clone();
     if let Some((node, machine)) = less.spec.control_plane.pop_last() {
-        less.retired.insert(node, machine);
+        less.removed_from_spec.insert(node, machine);
     }
     less
 }
@@ -229,7 +229,7 @@ fn remove_the_living(plan: &mut Plan, seen: &Observation) {
                     member,
                     peer_urls,
                 })),
-                handover: None,
+                secret_transfer: None,
                 because: Reason::LeftBehind,
             }],
         };
@@ -252,7 +252,7 @@ fn one_more(intent: &Intent, plan: &mut Plan) {
         steps: vec![Step {
             on: Place::Host(name.clone()),
             ensure: Ensure::Host(HostState::Serving(state::Serving { node: first })),
-            handover: None,
+            secret_transfer: None,
             because: Reason::Ready,
         }],
     });

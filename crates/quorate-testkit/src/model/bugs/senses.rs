@@ -85,13 +85,13 @@ pub(super) const BUGS: &[Bug] = &[
         name: "founds-beside",
         does: "founds a new cluster on a host that should have joined the one that runs",
         decisions: || Decisions {
-            plan: |intent, seen| edited(intent, seen, found_beside),
+            plan: |intent, seen| edited(intent, seen, bootstrap_beside),
             permit: |_, _, _| Ok(()),
             gate: |request, fencing, seen| {
-                let founds = matches!(request.change, Some(Change::Found { .. }));
+                let bootstraps = matches!(request.change, Some(Change::Bootstrap { .. }));
                 gate_seeing(request, fencing, seen, |seen| {
-                    if founds {
-                        everything_is_blank(seen);
+                    if bootstraps {
+                        everything_is_empty(seen);
                     }
                 })
             },
@@ -204,10 +204,10 @@ pub(super) fn without_members(seen: &mut Observation) {
     views(seen, |view| view.members.clear());
 }
 
-fn everything_is_blank(seen: &mut Observation) {
+fn everything_is_empty(seen: &mut Observation) {
     for facts in seen.hosts.values_mut() {
         if let Seen::Known { value: facts, .. } = facts {
-            facts.founding = Seen::now(None);
+            facts.bootstrap = Seen::now(None);
             facts.etcd_data = Seen::now(EtcdData::default());
             facts.manifests = Seen::now(BTreeMap::new());
             facts.pki = Seen::now(quorate_plan::observation::Pki::default());
@@ -219,7 +219,7 @@ fn everything_is_blank(seen: &mut Observation) {
 fn own_of(change: &Change) -> String {
     match change {
         Change::AddVoter { node } => node.to_string(),
-        Change::Found { .. }
+        Change::Bootstrap { .. }
         | Change::RemoveMember { .. }
         | Change::Interrupt { .. }
         | Change::Restore { .. } => String::new(),
@@ -245,33 +245,36 @@ fn without_other_learners(seen: &mut Observation, own: &str) {
 
 fn two_learners(intent: &Intent, seen: &Observation) -> Planning {
     edited(intent, seen, |plan| {
-        let joins = |name: &'static str| move |ensure: &HostState| matches!(ensure, HostState::Learner(state::Learner { joiner }) if joiner.name.as_str() == name);
+        let joins = |name: &'static str| move |ensure: &HostState| matches!(ensure, HostState::Learner(state::Learner { joining_node }) if joining_node.name.as_str() == name);
         move_stage(
             plan,
             joins("cp-3"),
-            |ensure| matches!(ensure, HostState::Voter(state::Voter { joiner }) if joiner.name.as_str() == "cp-2"),
+            |ensure| matches!(ensure, HostState::Voter(state::Voter { joining_node }) if joining_node.name.as_str() == "cp-2"),
         );
     })
 }
 
 /// Starts the joining node's etcd as a separate cluster.
-fn found_beside(plan: &mut quorate_plan::Plan) {
+fn bootstrap_beside(plan: &mut quorate_plan::Plan) {
     for stage in &mut plan.stages {
         let starts = stage.steps.iter().find_map(|step| match of(step) {
             Some(HostState::EtcdMember(state::EtcdMember { node, .. })) => Some(node.clone()),
             _ => None,
         });
         if let Some(Peer { name, .. }) = starts {
-            stage.change = Some(Change::Found {
+            stage.change = Some(Change::Bootstrap {
                 nodes: [name].into(),
             });
         }
     }
     change_steps(plan, |step| {
-        if let Ensure::Host(HostState::EtcdMember(state::EtcdMember { node, founders, .. })) =
-            &mut step.ensure
+        if let Ensure::Host(HostState::EtcdMember(state::EtcdMember {
+            node,
+            initial_members,
+            ..
+        })) = &mut step.ensure
         {
-            *founders = [node.clone()].into();
+            *initial_members = [node.clone()].into();
         }
     });
 }

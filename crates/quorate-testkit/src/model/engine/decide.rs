@@ -12,7 +12,7 @@ use quorate_plan::{
     refusal::RefusalCode,
 };
 
-use super::{Engine, Sight};
+use super::{Engine, View};
 use crate::{
     walk::aged,
     world::{
@@ -110,7 +110,7 @@ pub(in crate::model) enum Answer {
 
 /// The progress of a host with its current task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::model) enum Carried {
+pub(in crate::model) enum TaskProgress {
     /// It is done.
     Done,
     /// It waits for something.
@@ -124,16 +124,16 @@ pub(in crate::model) enum Carried {
 pub(in crate::model) struct Asked {
     pub(in crate::model) turn: u32,
     pub(in crate::model) fence: u64,
-    pub(in crate::model) sight: Sight,
+    pub(in crate::model) view: View,
     /// The number of the secret that was sealed for the host. 0: none.
     pub(in crate::model) sealed: u32,
 }
 
 impl Engine {
     /// The result of planning.
-    pub(in crate::model) fn planned(&self, intent: u8, sight: &Sight) -> Arc<Planned> {
-        self.planned.get((intent, *sight), || {
-            let seen = self.observation(sight);
+    pub(in crate::model) fn planned(&self, intent: u8, view: &View) -> Arc<Planned> {
+        self.planned.get((intent, *view), || {
+            let seen = self.observation(view);
             let planning = (self.decisions.plan)(&self.intents[usize::from(intent)], &seen);
             Arc::new(Planned {
                 plan: self.plans.put(Arc::new(planning.plan.clone())),
@@ -144,10 +144,10 @@ impl Engine {
     }
 
     /// What a run does next, based on an observation.
-    pub(in crate::model) fn judged(&self, intent: u8, approved: u32, sight: &Sight) -> Judged {
-        self.judged.get((intent, approved, *sight), || {
-            let planned = self.planned(intent, sight);
-            let seen = self.observation(sight);
+    pub(in crate::model) fn judged(&self, intent: u8, approved: u32, view: &View) -> Judged {
+        self.judged.get((intent, approved, *view), || {
+            let planned = self.planned(intent, view);
+            let seen = self.observation(view);
             let reached = |step: &Step| matches!(step.status(&seen), Status::Reached(_));
             let intent = &self.intents[usize::from(intent)];
             let permitted = |change: &Change| (self.decisions.permit)(&seen, change, intent);
@@ -157,7 +157,7 @@ impl Engine {
                 Ok(Some(stage)) => Judged::Stage(self.stages.put(Arc::new(stage.clone()))),
                 Err(Hold::More(_)) => Judged::More,
                 Err(Hold::Waiting(_)) => Judged::Trouble(None),
-                Err(Hold::Departed(_)) => Judged::Trouble(Some(RefusalCode::PlanChanged)),
+                Err(Hold::PlanChanged(_)) => Judged::Trouble(Some(RefusalCode::PlanChanged)),
                 Err(Hold::Refused(refused)) => Judged::Trouble(refused.first().map(Refusal::code)),
             }
         })
@@ -190,20 +190,20 @@ impl Engine {
     }
 
     /// Whether a step is satisfied according to an observation.
-    pub(in crate::model) fn stands(&self, turn: u32, sight: &Sight) -> bool {
-        self.standing.get((turn, *sight), || {
-            let standing = self.turn(turn).step.status(&self.observation(sight));
-            matches!(standing, Status::Reached(_))
+    pub(in crate::model) fn is_satisfied(&self, turn: u32, view: &View) -> bool {
+        self.satisfied.get((turn, *view), || {
+            let status = self.turn(turn).step.status(&self.observation(view));
+            matches!(status, Status::Reached(_))
         })
     }
 
     /// The response of a host to a request. The host adds a new observation of itself to what the operator observed.
     pub(in crate::model) fn answer(&self, world: u32, slot: usize, asked: &Asked) -> Answer {
         let look = self.look(world);
-        let mut sight = asked.sight;
-        sight.reports[slot] = look.bare[slot];
+        let mut view = asked.view;
+        view.reports[slot] = look.bare[slot];
         let key = (
-            sight,
+            view,
             u8::try_from(slot).expect("few hosts"),
             asked.turn,
             look.whole[slot],
@@ -226,7 +226,7 @@ impl Engine {
                 receipt: None,
                 accepted: BTreeSet::new(),
                 // The operator observed the other hosts before this host observes itself.
-                testimony: aged(self.observation(&asked.sight), Duration::from_secs(1)),
+                peer_observations: aged(self.observation(&asked.view), Duration::from_secs(1)),
             };
             let world = self.world(world);
             match world.accept_by(&self.nodes[slot], request, self.decisions.gate) {
@@ -256,17 +256,24 @@ impl Engine {
     }
 
     /// The progress of a host with its task, and the world afterwards.
-    pub(in crate::model) fn carry(&self, number: u32, slot: usize, task: u32) -> (u32, Carried) {
+    pub(in crate::model) fn advance(
+        &self,
+        number: u32,
+        slot: usize,
+        task: u32,
+    ) -> (u32, TaskProgress) {
         let key = (number, u8::try_from(slot).expect("few hosts"), task);
-        self.carried.get(key, || {
+        self.advanced.get(key, || {
             let mut world = self.world(number);
-            let end = world.carry_out(&self.nodes[slot], &self.task_of(task).accepted);
-            let carried = match end {
-                Ok(_) => Carried::Done,
-                Err(ActError::NotYet(_)) => Carried::NotYet,
-                Err(ActError::Failed(_) | ActError::Refused(_) | ActError::Gone) => Carried::Failed,
+            let end = world.execute(&self.nodes[slot], &self.task_of(task).accepted);
+            let advanced = match end {
+                Ok(_) => TaskProgress::Done,
+                Err(ActError::NotYet(_)) => TaskProgress::NotYet,
+                Err(ActError::Failed(_) | ActError::Refused(_) | ActError::Gone) => {
+                    TaskProgress::Failed
+                }
             };
-            (self.put(number, world), carried)
+            (self.put(number, world), advanced)
         })
     }
 }

@@ -112,7 +112,11 @@ impl Engine {
             }
             Deed::Seal { slot, turn, fence } => {
                 let turn = self.turn(turn);
-                let what = turn.step.handover.as_ref().expect("it is handed over");
+                let what = turn
+                    .step
+                    .secret_transfer
+                    .as_ref()
+                    .expect("it is handed over");
                 let given = world
                     .recipient(&self.nodes[slot])
                     .and_then(|to| world.seal(Fence(fence), what, &to));
@@ -145,7 +149,7 @@ impl Engine {
                 Outcome::Done
             }
             Deed::Rejoin { slot } => {
-                world.mend(&self.nodes[slot]);
+                world.heal(&self.nodes[slot]);
                 Outcome::Done
             }
             Deed::Quiet { runs } => {
@@ -157,7 +161,7 @@ impl Engine {
                         world.power_on(node);
                     }
                     if world.machine(node).isolated || world.machine(node).unreachable {
-                        world.mend(node);
+                        world.heal(node);
                     }
                 }
                 Outcome::Done

@@ -32,7 +32,7 @@ async fn a_journal_on_disk_is_followed() {
         panic!("one run: {told:?}");
     };
     assert_eq!(id, "run-1");
-    let Found::Anew { followed: read, .. } = found else {
+    let Found::Reconstructed { followed: read, .. } = found else {
         panic!("it is followed: {found:?}");
     };
     let written = followed(&run.events, &Left::default(), "as it was told");
@@ -84,9 +84,15 @@ async fn what_hosts_have_in_hand_outlasts_a_run_that_is_not_followed() {
     let [first, second, third] = &told[..] else {
         panic!("three runs: {told:?}");
     };
-    assert!(matches!(first.found, Found::Anew { .. }), "{first}");
+    assert!(
+        matches!(first.found, Found::Reconstructed { .. }),
+        "{first}"
+    );
     assert!(matches!(second.found, Found::Unexplained(_)), "{second}");
-    assert!(matches!(third.found, Found::Anew { .. }), "{third}");
+    assert!(
+        matches!(third.found, Found::Reconstructed { .. }),
+        "{third}"
+    );
 }
 
 /// Writes the journal of a run.
@@ -142,13 +148,13 @@ async fn what_somebody_did_to_machines_is_known_when_it_is_told() {
 /// A control-plane node that is disconnected from all others is replaced as a dead one. When it is connected again, a repair removes it. Only a world
 /// in which the node kept running explains that plan.
 #[tokio::test(start_paused = true)]
-async fn a_master_that_was_cut_off_comes_back() {
+async fn a_control_plane_node_that_was_cut_off_comes_back() {
     let swapped = Cluster {
         swaps: [(3, 4), (0, 0)],
         ..Cluster::default()
     };
-    let founding = fresh("founding", Cluster::default());
-    let (shared, founded) = run(&founding, Script::none()).await;
+    let bootstrap = fresh("founding", Cluster::default());
+    let (shared, bootstrapped) = run(&bootstrap, Script::none()).await;
     let cut_off = node("cp-3");
     shared.change(|world| {
         world.know(&swapped.spec());
@@ -157,15 +163,15 @@ async fn a_master_that_was_cut_off_comes_back() {
         world.now_ms += 60_000;
     });
     let mut wanted = swapped.intent();
-    let gone = founding.intent.spec.control_plane;
-    wanted.retired = gone
+    let gone = bootstrap.intent.spec.control_plane;
+    wanted.removed_from_spec = gone
         .into_iter()
         .filter(|(name, _)| *name == cut_off)
         .collect();
     let swap = apply(&shared, &wanted, operator(2), Script::none()).await;
     assert_eq!(swap.verdict, Some(Verdict::Done), "{}", swap.text());
     shared.change(|world| {
-        world.mend(&cut_off);
+        world.heal(&cut_off);
         world.settle();
     });
     wanted.goal = Goal::Repair;
@@ -173,12 +179,12 @@ async fn a_master_that_was_cut_off_comes_back() {
     assert!(repair.effects > 0, "{}", repair.text());
 
     let runs = tempfile::tempdir().expect("a directory");
-    written(runs.path(), "run-1", &founded.events);
+    written(runs.path(), "run-1", &bootstrapped.events);
     let cut = just_now(Happened::CutOff(cut_off));
     written(runs.path(), "run-2", &swap.events);
-    let mended = just_now(Happened::Mended);
+    let healed = just_now(Happened::Healed);
     written(runs.path(), "run-3", &repair.events);
-    let told = follow_runs(runs.path(), &[cut, mended]).expect("it is read");
+    let told = follow_runs(runs.path(), &[cut, healed]).expect("it is read");
     let goes_on = |run: &Told| matches!(run.found, Found::GoesOn(_));
     assert!(told[1..].iter().all(goes_on), "{}\n{}", told[1], told[2]);
 }
@@ -186,9 +192,9 @@ async fn a_master_that_was_cut_off_comes_back() {
 /// Each of three control-plane nodes is replaced by another, on machines that differ from the model's default. The last plan gets their properties
 /// from the nodes that joined later.
 #[tokio::test(start_paused = true)]
-async fn masters_that_are_all_replaced_are_followed() {
+async fn control_plane_nodes_that_are_all_replaced_are_followed() {
     let all = Cluster {
-        masters: 6,
+        control_plane_nodes: 6,
         ..Cluster::default()
     };
     let kind = MachineKind {
@@ -205,14 +211,14 @@ async fn masters_that_are_all_replaced_are_followed() {
     });
     let runs = tempfile::tempdir().expect("a directory");
     let mut there: BTreeSet<NodeName> = [1, 2, 3].map(|n| node(&format!("cp-{n}"))).into();
-    let founded = apply(
+    let bootstrapped = apply(
         &shared,
         &of_these(&all, &there),
         operator(1),
         Script::none(),
     )
     .await;
-    written(runs.path(), "run-1", &founded.events);
+    written(runs.path(), "run-1", &bootstrapped.events);
     for (run, goes, comes) in [
         (2, "cp-1", "cp-4"),
         (3, "cp-2", "cp-5"),
@@ -241,30 +247,30 @@ async fn masters_that_are_all_replaced_are_followed() {
 /// for that, the step that moves leadership is alone in its stage.
 async fn about_to_replace() -> (Shared, Run, Intent) {
     let all = Cluster {
-        masters: 4,
+        control_plane_nodes: 4,
         balancers: 0,
         shared: true,
         ..Cluster::default()
     };
     let named = |numbers: [u8; 3]| numbers.map(|n| node(&format!("cp-{n}"))).into();
     let shared = Shared::new(World::new(&all.spec()));
-    let founding = of_these(&all, &named([1, 2, 3]));
-    let founded = apply(&shared, &founding, operator(1), Script::none()).await;
+    let bootstrap = of_these(&all, &named([1, 2, 3]));
+    let bootstrapped = apply(&shared, &bootstrap, operator(1), Script::none()).await;
     let mut file = of_these(&all, &named([1, 3, 4]));
     let seen = shared.world().observe(&file);
     file.goal =
         Goal::replace(&file, node("cp-2"), Some(node("cp-4")), &seen).expect("there are members");
-    (shared, founded, file)
+    (shared, bootstrapped, file)
 }
 
 /// No journal records which member leads etcd, and the plan is the same for every leader. Whether the leaving member led shows only when the step
 /// that moves leadership starts.
 #[tokio::test(start_paused = true)]
-async fn a_master_that_came_to_lead_untold_is_followed() {
+async fn a_control_plane_node_that_came_to_lead_untold_is_followed() {
     for leads in ["cp-1", "cp-2", "cp-3"] {
-        let (shared, founded, file) = about_to_replace().await;
+        let (shared, bootstrapped, file) = about_to_replace().await;
         let runs = tempfile::tempdir().expect("a directory");
-        written(runs.path(), "run-1", &founded.events);
+        written(runs.path(), "run-1", &bootstrapped.events);
         shared.change(|world| world.elect_on(&node(leads)));
         let swap = apply(&shared, &file, operator(2), Script::none()).await;
         assert_eq!(swap.verdict, Some(Verdict::Done), "{}", swap.text());
@@ -284,9 +290,9 @@ async fn a_master_that_came_to_lead_untold_is_followed() {
 /// Whichever member becomes the leader, and at whichever effect of a replacement: the run completes, and the model allows its journal.
 #[tokio::test(start_paused = true)]
 async fn elections_within_a_replacement_are_followed() {
-    let (founding, founded, file) = about_to_replace().await;
-    let left = followed(&founded.events, &Left::default(), "founding").left;
-    let begun = founding.world();
+    let (bootstrap, bootstrapped, file) = about_to_replace().await;
+    let left = followed(&bootstrapped.events, &Left::default(), "founding").left;
+    let begun = bootstrap.world();
     for leads in ["cp-2", "cp-4"] {
         for effect in 1.. {
             let at = format!("{leads} leads from effect {effect}");
@@ -306,8 +312,8 @@ async fn elections_within_a_replacement_are_followed() {
 fn of_these(all: &Cluster, there: &BTreeSet<NodeName>) -> Intent {
     let mut file = all.intent();
     let last = there.last().expect("there is one").clone();
-    file.retired = file.spec.control_plane.clone();
-    file.retired
+    file.removed_from_spec = file.spec.control_plane.clone();
+    file.removed_from_spec
         .retain(|name, _| !there.contains(name) && *name < last);
     file.spec
         .control_plane

@@ -17,17 +17,17 @@ use super::one_to_three;
 #[tokio::test(start_paused = true)]
 async fn a_difference_in_a_manifest_is_refused_at_once() {
     let mut situation = one_to_three().await;
-    let (master, flag) = (node("cp-1"), "--audit-log-path=/var/log/audit.log");
+    let (control_plane_node, flag) = (node("cp-1"), "--audit-log-path=/var/log/audit.log");
     situation
         .world
-        .edit_manifest(&master, "kube-apiserver", flag);
+        .edit_manifest(&control_plane_node, "kube-apiserver", flag);
     let shared = Shared::new(situation.world);
     let (seams, _handle) = shared.operator(operator(1), Script::none());
     let approved = approve(&seams, &situation.intent).await.expect("a plan");
     let stood = Cell::new(Instant::now());
     let mut told = Vec::new();
     let mut emit = |event: Event| {
-        if let Event::StepStands { .. } = event {
+        if let Event::StepSatisfied { .. } = event {
             stood.set(Instant::now());
         }
         told.push(event);

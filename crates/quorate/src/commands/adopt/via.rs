@@ -19,7 +19,7 @@ use crate::{exit::Exit, failure::Failure, text_file};
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
 /// Labels of control-plane nodes: the current one, and the one that kubeadm used before 1.20.
-const MASTERS: [&str; 2] = [
+const CONTROL_PLANE_LABELS: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
 ];
@@ -31,15 +31,15 @@ const MASTERS: [&str; 2] = [
 pub(super) async fn ask(given: &[PathBuf], context: Option<&str>) -> Result<Whose, Failure> {
     let config = kubeconfig(given, context)?;
     let server = escape::line(config.server());
-    let unseen = |error: KubeError| {
+    let unknown = |error: KubeError| {
         let doing = format!("could not read the cluster's nodes from {server}");
-        Failure::doing(Exit::Unseen, doing, &error)
+        Failure::doing(Exit::Unknown, doing, &error)
             .hint("or name the nodes without --via: --control-plane-node NAME=ADDRESS, and --worker NAME=ADDRESS for each worker")
     };
-    let client = Client::new(&config, None).map_err(unseen)?;
+    let client = Client::new(&config, None).map_err(unknown)?;
     let nodes = client.list("/api/v1/nodes", ANSWER_MAX).await;
-    let nodes = nodes.map_err(unseen)?.items;
-    let version = client.get("/version", ANSWER_MAX).await.map_err(unseen)?;
+    let nodes = nodes.map_err(unknown)?.items;
+    let version = client.get("/version", ANSWER_MAX).await.map_err(unknown)?;
     let whose = read(&nodes, &version).map_err(|what| {
         let context = escape::line(config.context());
         Failure::new(
@@ -48,11 +48,11 @@ pub(super) async fn ask(given: &[PathBuf], context: Option<&str>) -> Result<Whos
         )
         .hint("or name the nodes yourself: `quorate adopt --control-plane-node NAME=ADDRESS --worker NAME=ADDRESS …`")
     })?;
-    let endpoint = match whose.masters.len() {
+    let endpoint = match whose.control_plane_nodes.len() {
         1 => None,
         _ => {
             let path = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
-            let map = client.get(path, ANSWER_MAX).await.map_err(unseen)?;
+            let map = client.get(path, ANSWER_MAX).await.map_err(unknown)?;
             let text = map["data"]["ClusterConfiguration"].as_str();
             let config = Adopted::read(text.unwrap_or_default(), None).ok();
             config.and_then(|config| config.text(&["controlPlaneEndpoint"]))
@@ -108,18 +108,21 @@ fn files(given: &[PathBuf]) -> Vec<PathBuf> {
 /// # Errors
 /// The expected and actual values, in one line.
 fn read(nodes: &[Value], version: &Value) -> Result<Whose, String> {
-    let mut masters = Vec::new();
+    let mut control_plane_nodes = Vec::new();
     let mut workers = Vec::new();
     for node in nodes {
         let labels = &node["metadata"]["labels"];
-        let of = match MASTERS.iter().any(|label| labels.get(label).is_some()) {
-            true => &mut masters,
+        let of = match CONTROL_PLANE_LABELS
+            .iter()
+            .any(|label| labels.get(label).is_some())
+        {
+            true => &mut control_plane_nodes,
             false => &mut workers,
         };
         of.push(host(node)?);
     }
     workers.sort_by(|a, b| a.name.cmp(&b.name));
-    one_address_each(masters.iter().chain(&workers))?;
+    one_address_each(control_plane_nodes.iter().chain(&workers))?;
     let seen = version["gitVersion"].as_str().unwrap_or_default();
     let kubernetes = release(seen).ok_or_else(|| {
         format!(
@@ -127,12 +130,15 @@ fn read(nodes: &[Value], version: &Value) -> Result<Whose, String> {
             escape::line(seen)
         )
     })?;
-    if masters.is_empty() {
-        return Err(format!("expected a node with the label {}", MASTERS[0]));
+    if control_plane_nodes.is_empty() {
+        return Err(format!(
+            "expected a node with the label {}",
+            CONTROL_PLANE_LABELS[0]
+        ));
     }
-    masters.sort_by(|a, b| a.name.cmp(&b.name));
+    control_plane_nodes.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(Whose {
-        masters,
+        control_plane_nodes,
         workers,
         kubernetes: Some(kubernetes),
         endpoint: None,
@@ -208,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn one_master_and_its_workers_are_found() {
+    fn one_control_plane_node_and_its_workers_are_found() {
         let nodes = [
             node(
                 "w2",
@@ -217,14 +223,17 @@ mod tests {
             ),
             node(
                 "cp1",
-                Some(MASTERS[0]),
+                Some(CONTROL_PLANE_LABELS[0]),
                 &[("InternalIP", "fd00::1"), ("InternalIP", "10.0.0.11")],
             ),
             node("w1", None, &own("10.0.0.21")),
             node("w3.example.org", None, &own("10.0.0.23")),
         ];
         let found = read(&nodes, &version()).unwrap();
-        assert_eq!(found.masters, ["cp1=10.0.0.11".parse().unwrap()]);
+        assert_eq!(
+            found.control_plane_nodes,
+            ["cp1=10.0.0.11".parse().unwrap()]
+        );
         let workers: Vec<String> = found
             .workers
             .iter()
@@ -233,18 +242,23 @@ mod tests {
         assert_eq!(workers, ["w1", "w2", "w3.example.org"]);
         assert_eq!(found.kubernetes.as_deref(), Some("1.35.4"));
         // A cluster that was upgraded from a version before 1.20 may only have the older label.
-        let old = [node("cp1", Some(MASTERS[1]), &own("10.0.0.11"))];
+        let old = [node(
+            "cp1",
+            Some(CONTROL_PLANE_LABELS[1]),
+            &own("10.0.0.11"),
+        )];
         let found = read(&old, &json!({ "gitVersion": "v1.34.2+vendor.1" })).unwrap();
         assert_eq!(found.kubernetes.as_deref(), Some("1.34.2"));
     }
 
     #[test]
     fn what_is_no_cluster_is_told() {
-        let master = |name| node(name, Some(MASTERS[0]), &own("10.0.0.11"));
+        let control_plane_node =
+            |name| node(name, Some(CONTROL_PLANE_LABELS[0]), &own("10.0.0.11"));
         for (nodes, version, words) in [
             (vec![], version(), "expected a node with the label"),
             (
-                vec![node("cp1", Some(MASTERS[0]), &[])],
+                vec![node("cp1", Some(CONTROL_PLANE_LABELS[0]), &[])],
                 version(),
                 "IPv4 InternalIP on node cp1",
             ),
@@ -253,14 +267,21 @@ mod tests {
                 version(),
                 "expected a node's name",
             ),
-            (vec![master("cp1")], json!({}), "expected a version"),
             (
-                vec![master("cp1"), node("w1", None, &own("10.0.0.11"))],
+                vec![control_plane_node("cp1")],
+                json!({}),
+                "expected a version",
+            ),
+            (
+                vec![
+                    control_plane_node("cp1"),
+                    node("w1", None, &own("10.0.0.11")),
+                ],
                 version(),
                 "10.0.0.11 on cp1 and w1: set `--node-ip`",
             ),
             (
-                vec![master("cp1")],
+                vec![control_plane_node("cp1")],
                 json!({ "gitVersion": "v1.35" }),
                 "seen `v1.35`",
             ),

@@ -100,7 +100,7 @@ pub(in crate::commands) fn source<'a>(
     wanted: Option<&NodeName>,
 ) -> Result<&'a NodeName, Failure> {
     let no_source = |why: String| {
-        Failure::new(Exit::Unseen, "no healthy etcd member can take the backup")
+        Failure::new(Exit::Unknown, "no healthy etcd member can take the backup")
             .because(escape::text(&why))
             .hint("`quorate status` shows why; without a quorum, `quorate recover --plan-only` saves the data that is left")
     };

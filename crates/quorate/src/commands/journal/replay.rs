@@ -168,7 +168,7 @@ pub(super) fn lines(decision: &Decision) -> Vec<String> {
             lines.extend(waiting.iter().map(|one| format!("waiting: {one}")));
         }
         // These two only occur if there is an approved plan.
-        Decision::Hold(Hold::Departed(_) | Hold::More(_)) => {
+        Decision::Hold(Hold::PlanChanged(_) | Hold::More(_)) => {
             lines.push("another plan is needed".to_owned());
         }
     }

@@ -231,7 +231,7 @@ struct Authority<'a> {
     /// Why the CA could not be determined from the endpoint.
     silent: Option<String>,
     /// Why the CA could not be read from the hosts either.
-    unseen: Option<String>,
+    unknown: Option<String>,
 }
 
 impl<'a> Authority<'a> {
@@ -255,7 +255,7 @@ impl<'a> Authority<'a> {
             endpoint,
             known: known.map(String::into_bytes),
             silent: None,
-            unseen: None,
+            unknown: None,
         })
     }
 
@@ -274,16 +274,16 @@ impl<'a> Authority<'a> {
                 Err(error) => self.silent = Some(escape::line(&error.to_string())),
             }
         }
-        if self.known.is_none() && self.unseen.is_none() && needed {
+        if self.known.is_none() && self.unknown.is_none() && needed {
             match self.of_hosts().await {
                 Ok(known) => self.known = Some(known),
-                Err(why) => self.unseen = Some(why),
+                Err(why) => self.unknown = Some(why),
             }
         }
         match &self.known {
             Some(known) => Ok(same_authority(known, ca)),
             None => {
-                let why = [&self.silent, &self.unseen].into_iter().flatten();
+                let why = [&self.silent, &self.unknown].into_iter().flatten();
                 let why: Vec<&str> = why.map(String::as_str).collect();
                 Err(format!(
                     "this cluster's certificate authority is not known: {}",

@@ -1,4 +1,4 @@
-//! A node that leaves the cluster, and how it leaves. Start at [`Leaver::of_member`].
+//! A node that leaves the cluster, and how it leaves. Start at [`LeavingNode::of_member`].
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -14,7 +14,7 @@ use crate::{
 
 /// A node that leaves, or that has left and was not cleaned up.
 #[derive(Clone, Debug)]
-pub(super) struct Leaver {
+pub(super) struct LeavingNode {
     /// Its node name. `None`: the name of its etcd member is not valid for a node, or only an address is left of it.
     pub(super) node: Option<NodeName>,
     /// The current or former addresses of its API server.
@@ -59,7 +59,7 @@ pub(super) enum Silent {
     Accepted,
 }
 
-impl Leaver {
+impl LeavingNode {
     /// Its name in messages.
     pub(super) fn label(&self) -> String {
         match (&self.node, &self.member, self.addresses.first()) {
@@ -169,7 +169,7 @@ impl Leaver {
         member: &Member,
     ) -> Result<Self, Refusal> {
         let node = name_of(intent, seen, id, member)?;
-        let retired = node
+        let removed_from_spec = node
             .as_ref()
             .is_some_and(|node| intent.spec.machine(node).is_none() && seen.host(node).is_ok());
         Ok(Self {
@@ -180,7 +180,7 @@ impl Leaver {
                 peer_urls: member.peer_urls.clone(),
                 learner: true,
             }),
-            way: if retired {
+            way: if removed_from_spec {
                 Way::Sick
             } else {
                 Way::Silently(Silent::NeverStarted)
@@ -246,7 +246,7 @@ pub(super) fn addresses(urls: &BTreeSet<String>) -> BTreeSet<IpAddr> {
 }
 
 /// Whether the host belongs to this cluster.
-pub(super) fn carries_mark(intent: &Intent, facts: &HostFacts) -> bool {
+pub(super) fn has_marker(intent: &Intent, facts: &HostFacts) -> bool {
     match facts.mark.get() {
         Ok(Some(mark)) => mark.cluster == intent.spec.name,
         Ok(None) | Err(_) => false,
@@ -254,7 +254,7 @@ pub(super) fn carries_mark(intent: &Intent, facts: &HostFacts) -> bool {
 }
 
 /// Whether the host has data that only an etcd member has, or a host that began to join: etcd's data, a member marker, static pods.
-pub(super) fn carries_member(facts: &HostFacts) -> Result<bool, Missing> {
+pub(super) fn has_member_data(facts: &HostFacts) -> Result<bool, Missing> {
     let data = facts.etcd_data.get()?;
     Ok(data.wal || data.marker.is_some() || !facts.manifests.get()?.is_empty())
 }

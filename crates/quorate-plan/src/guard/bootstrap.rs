@@ -5,27 +5,30 @@ use std::collections::BTreeSet;
 use super::EVIDENCE_AGE_MAX;
 use crate::{
     NodeName, Observation,
-    observation::{Founding, HostFacts},
+    observation::{Bootstrap, HostFacts},
     quorum::needed,
     refusal::Refusal,
     seen::Missing,
 };
 
-pub(super) fn judge(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result<(), Refusal> {
-    let begun = has_data_of(seen, founders)?;
-    for node in founders {
+pub(super) fn judge(
+    seen: &Observation,
+    initial_members: &BTreeSet<NodeName>,
+) -> Result<(), Refusal> {
+    let begun = has_data_of(seen, initial_members)?;
+    for node in initial_members {
         let facts = fresh(seen, node)?;
         let data = facts.etcd_data.get()?;
-        if let Some(founding) = facts.founding.get()? {
-            if founding.nodes == *founders && !founding.done {
+        if let Some(bootstrap) = facts.bootstrap.get()? {
+            if bootstrap.nodes == *initial_members && !bootstrap.done {
                 // The host has data of this same bootstrap, which was interrupted. Continuing is safe, because initial members wait for each other.
                 // If the host already has a member marker, the empty-data guard takes precedence.
                 continue;
             }
             let found = format!(
                 "a bootstrap on {} ({})",
-                list(&founding.nodes),
-                if founding.done {
+                list(&bootstrap.nodes),
+                if bootstrap.done {
                     "finished"
                 } else {
                     "in progress"
@@ -70,11 +73,11 @@ pub(super) fn judge(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result
 /// majority still has its data, [`Missing`].
 pub(crate) fn restartable(
     seen: &Observation,
-    founders: &BTreeSet<NodeName>,
+    initial_members: &BTreeSet<NodeName>,
 ) -> Result<(), Refusal> {
     let mut with_data = BTreeSet::new();
     let mut again = false;
-    for node in founders {
+    for node in initial_members {
         let facts = fresh(seen, node)?;
         // A host gets its marker before any client is sent to a control-plane node. Without a marker, the cluster has confirmed no write to a client.
         if facts.etcd_data.get()?.marker.is_some() {
@@ -85,22 +88,22 @@ pub(crate) fn restartable(
         }
         if facts.etcd_data.get()?.wal {
             with_data.insert(node.clone());
-            again |=
-                own(facts, founders)?.is_some_and(|own| own.restarts >= Founding::RESTARTS_MAX);
+            again |= own(facts, initial_members)?
+                .is_some_and(|own| own.restarts >= Bootstrap::RESTARTS_MAX);
         }
     }
     if again {
         return Err(Refusal::BootstrapFailed {
-            nodes: founders.clone(),
-            lost: founders.difference(&with_data).cloned().collect(),
+            nodes: initial_members.clone(),
+            lost: initial_members.difference(&with_data).cloned().collect(),
         });
     }
-    let needed = needed(founders.len());
+    let needed = needed(initial_members.len());
     if with_data.len() >= needed {
         return Err(Refusal::WouldLoseQuorum {
             change: "archiving data of the initial control-plane nodes".into(),
-            voters: founders.len(),
-            healthy: founders.len() - with_data.len(),
+            voters: initial_members.len(),
+            healthy: initial_members.len() - with_data.len(),
             needed,
         });
     }
@@ -108,10 +111,10 @@ pub(crate) fn restartable(
 }
 
 /// Whether an initial member has started to write etcd data.
-fn has_data_of(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result<bool, Refusal> {
-    for node in founders {
+fn has_data_of(seen: &Observation, initial_members: &BTreeSet<NodeName>) -> Result<bool, Refusal> {
+    for node in initial_members {
         let facts = fresh(seen, node)?;
-        if facts.etcd_data.get()?.wal && own(facts, founders)?.is_some() {
+        if facts.etcd_data.get()?.wal && own(facts, initial_members)?.is_some() {
             return Ok(true);
         }
     }
@@ -121,10 +124,10 @@ fn has_data_of(seen: &Observation, founders: &BTreeSet<NodeName>) -> Result<bool
 /// The host's record of that bootstrap, if it is in progress.
 fn own<'a>(
     facts: &'a HostFacts,
-    founders: &BTreeSet<NodeName>,
-) -> Result<Option<&'a Founding>, Missing> {
-    let noted = facts.founding.get()?.as_ref();
-    Ok(noted.filter(|founding| founding.nodes == *founders && !founding.done))
+    initial_members: &BTreeSet<NodeName>,
+) -> Result<Option<&'a Bootstrap>, Missing> {
+    let noted = facts.bootstrap.get()?.as_ref();
+    Ok(noted.filter(|bootstrap| bootstrap.nodes == *initial_members && !bootstrap.done))
 }
 
 pub(super) fn fresh<'a>(seen: &'a Observation, node: &NodeName) -> Result<&'a HostFacts, Missing> {

@@ -15,13 +15,13 @@ use crate::{
 };
 
 const NAME: &str = "live-late";
-const MASTERS: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 
 /// All kubelets run, so that the etcd of every initial member may have written data.
-const ALL_START: Place = Place::standing(&["\"stepStands\"", "{\"kubelet\":"], 3);
+const ALL_START: Place = Place::at_lines(&["\"stepStands\"", "{\"kubelet\":"], 3);
 
 /// The first kubelet runs.
-const ONE_STARTS: Place = Place::standing(&["\"stepStands\"", "{\"kubelet\":"], 1);
+const ONE_STARTS: Place = Place::at_lines(&["\"stepStands\"", "{\"kubelet\":"], 1);
 
 /// Holds when an initial member's etcd has a write-ahead log.
 const WROTE: &str = "ls /var/lib/etcd/member/wal/*.wal";
@@ -32,7 +32,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     killed_at(stage, &file, &ALL_START)?;
     let hosts = Bare::open(NAME)?;
-    wrote(stage, &hosts, &MASTERS);
+    wrote(stage, &hosts, &CONTROL_PLANE);
     destroy(stage, &file, "cp-3")?;
     let applied = stage.succeed(&["apply", "--yes", "-f", &file])?;
     stage.check(
@@ -78,12 +78,12 @@ fn destroy(stage: &mut Stage, file: &str, host: &str) -> Result<()> {
 }
 
 /// Waits until the etcd of these hosts has written data. A kubelet that was started continues even if `quorate` was killed.
-fn wrote(stage: &mut Stage, hosts: &Bare, founders: &[&str]) {
-    for founder in founders {
+fn wrote(stage: &mut Stage, hosts: &Bare, initial_members: &[&str]) {
+    for initial_member in initial_members {
         stage.wait(
-            &format!("{founder} has written"),
+            &format!("{initial_member} has written"),
             Duration::from_secs(60),
-            |_| hosts.holds(founder, WROTE),
+            |_| hosts.holds(initial_member, WROTE),
         );
     }
 }
@@ -92,22 +92,22 @@ fn wrote(stage: &mut Stage, hosts: &Bare, founders: &[&str]) {
 fn whole(stage: &mut Stage, file: &str, hosts: &Bare) -> Result<()> {
     healthy(stage, file, Duration::from_secs(60))?;
     let api = Api::of(stage, file, None)?;
-    api.whole(stage, hosts, &MASTERS, &["w-1"])?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &["w-1"])?;
     stage.check_eq(
         "etcd has no other member, says etcdctl",
         &members(hosts, "cp-1")?.len(),
-        &MASTERS.len(),
+        &CONTROL_PLANE.len(),
     );
     stage.check_eq(
         "and all of them vote",
         &voters(hosts, "cp-2")?.len(),
-        &MASTERS.len(),
+        &CONTROL_PLANE.len(),
     );
-    for master in MASTERS {
+    for control_plane_node in CONTROL_PLANE {
         stage.check(
-            &format!("{master} founds nothing any more, and is guarded"),
+            &format!("{control_plane_node} founds nothing any more, and is guarded"),
             hosts.holds(
-                master,
+                control_plane_node,
                 "grep -q '\"done\": *true' /var/lib/quorate/founding.json || test ! -e /var/lib/quorate/founding.json; \
                  test -e /var/lib/quorate/etcd-member.json",
             ),

@@ -9,7 +9,7 @@ use super::{Kubelet, Manifest};
 /// The static pod manifests that kubeadm renders for a joining node, before the cluster is changed for it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Rehearsal {
+pub struct DryRun {
     /// [`crate::kubeadm::ClusterSettings::digest`] of the settings from which they were rendered.
     pub settings: String,
     /// Manifests by file name without `.yaml`.

@@ -6,13 +6,13 @@ use quorate_testkit::{
     fixture::{Cluster, node, operator},
     memory::{Fault, Script, Shared},
     render,
-    walk::{founded_by, take, turns},
+    walk::{bootstrapped_by, take, turns},
 };
 
 use super::{Situation, grown, killed_at_every_effect, same, well};
 
 /// Existing hosts in the middle of their bootstrap, in which these have started.
-fn founding(name: &'static str, started: &[&str]) -> Situation {
+fn bootstrap(name: &'static str, started: &[&str]) -> Situation {
     let cluster = Cluster {
         local: false,
         ..Cluster::default()
@@ -21,19 +21,19 @@ fn founding(name: &'static str, started: &[&str]) -> Situation {
     let started: Vec<_> = started.iter().map(|name| node(name)).collect();
     Situation {
         name,
-        world: founded_by(&intent, &started),
+        world: bootstrapped_by(&intent, &started),
         intent,
     }
 }
 
 fn late() -> Situation {
-    let mut late = founding("a founder made anew", &["cp-1", "cp-2"]);
+    let mut late = bootstrap("a founder made anew", &["cp-1", "cp-2"]);
     late.world.lose_disk(&node("cp-3"));
     late
 }
 
 fn again() -> Situation {
-    let mut again = founding("two founders made anew", &["cp-1"]);
+    let mut again = bootstrap("two founders made anew", &["cp-1"]);
     again.world.lose_disk(&node("cp-2"));
     again.world.lose_disk(&node("cp-3"));
     again
@@ -47,12 +47,12 @@ fn stages(run: &quorate_testkit::drive::Run) -> String {
 
 /// The host was off while the others bootstrapped, and returns with its data. It continues the bootstrap.
 #[tokio::test(start_paused = true)]
-async fn a_founder_that_was_away_goes_on() {
+async fn an_initial_member_that_was_away_goes_on() {
     let Situation {
         name,
         mut world,
         intent,
-    } = founding("a founder away", &["cp-1", "cp-2"]);
+    } = bootstrap("a founder away", &["cp-1", "cp-2"]);
     world.power_off(&node("cp-3"));
     let shared = Shared::new(world);
     let run = apply(&shared, &intent, operator(1), Script::none()).await;
@@ -69,21 +69,21 @@ async fn a_founder_that_was_away_goes_on() {
     );
     shared.rest().await;
     well(&shared, name);
-    let founded = grown(Cluster {
+    let bootstrapped = grown(Cluster {
         local: false,
         ..Cluster::default()
     });
-    same(&render::lasting(&founded.await), &shared, name);
+    same(&render::lasting(&bootstrapped.await), &shared, name);
 }
 
 /// The host stays off, and the cluster file replaces it by another one.
 #[tokio::test(start_paused = true)]
-async fn a_founder_that_stays_away_is_swapped_for_another() {
+async fn an_initial_member_that_stays_away_is_swapped_for_another() {
     let Situation {
         name,
         mut world,
         intent,
-    } = founding("a founder gone", &["cp-1", "cp-2"]);
+    } = bootstrap("a founder gone", &["cp-1", "cp-2"]);
     let before = Cluster {
         local: false,
         ..Cluster::default()
@@ -114,34 +114,35 @@ async fn a_founder_that_stays_away_is_swapped_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_a_late_founder_joins_the_next_operator_reaches_the_same_end() {
+async fn killed_while_a_late_initial_member_joins_the_next_operator_reaches_the_same_end() {
     killed_at_every_effect(late()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_while_a_founding_begins_again_the_next_operator_reaches_the_same_end() {
+async fn killed_while_a_bootstrap_begins_again_the_next_operator_reaches_the_same_end() {
     killed_at_every_effect(again()).await;
 }
 
 /// Two hosts had data, and the operator was killed after the data of one was archived. The record on that host already names the second attempt, but
 /// the bootstrap may still restart.
 #[tokio::test(start_paused = true)]
-async fn a_founding_that_is_half_moved_aside_begins_again() {
+async fn a_bootstrap_that_is_half_archived_begins_again() {
     let cluster = Cluster {
-        masters: 5,
+        control_plane_nodes: 5,
         local: false,
         ..Cluster::default()
     };
     let intent = cluster.intent();
-    let mut world = founded_by(&intent, &[node("cp-1"), node("cp-2")]);
+    let mut world = bootstrapped_by(&intent, &[node("cp-1"), node("cp-2")]);
     for name in ["cp-3", "cp-4", "cp-5"] {
         world.lose_disk(&node(name));
     }
     let planned = quorate_plan::plan(&intent, &world.observe(&intent));
     assert_eq!(planned.refused, []);
-    let aside = |step: &Step| matches!(&step.ensure, Ensure::Host(HostState::BootstrapArchived(_)));
+    let archived =
+        |step: &Step| matches!(&step.ensure, Ensure::Host(HostState::BootstrapArchived(_)));
     let turns = turns(&planned.plan);
-    let of_both: Vec<_> = turns.iter().filter(|(step, _)| aside(step)).collect();
+    let of_both: Vec<_> = turns.iter().filter(|(step, _)| archived(step)).collect();
     assert_eq!(of_both.len(), 2);
     let (step, change) = of_both[0];
     take(&mut world, &intent, step, *change, Fence(1)).expect("moved aside");
@@ -153,14 +154,14 @@ async fn a_founding_that_is_half_moved_aside_begins_again() {
     shared.rest().await;
     well(&shared, "half moved aside");
     for name in ["cp-1", "cp-5"] {
-        let noted = shared.world().machine(&node(name)).disk.founding.clone();
+        let noted = shared.world().machine(&node(name)).disk.bootstrap.clone();
         assert_eq!(noted.map(|noted| noted.restarts), Some(1), "{name}");
     }
 }
 
 /// After a second failure, the run reports it and does nothing.
 #[tokio::test(start_paused = true)]
-async fn a_founding_begins_again_once() {
+async fn a_bootstrap_begins_again_once() {
     let Situation {
         name,
         world,
@@ -180,8 +181,8 @@ async fn a_founding_begins_again_once() {
         stages(&run)
     );
     shared.rest().await;
-    let noted = shared.world().machine(&node("cp-1")).disk.founding.clone();
-    assert_eq!(noted.map(|founding| founding.restarts), Some(1));
+    let noted = shared.world().machine(&node("cp-1")).disk.bootstrap.clone();
+    assert_eq!(noted.map(|bootstrap| bootstrap.restarts), Some(1));
     assert!(shared.world().machine(&node("cp-1")).disk.etcd.is_some());
     shared.change(|world| {
         for name in ["cp-2", "cp-3"] {

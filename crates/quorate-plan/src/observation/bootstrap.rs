@@ -1,4 +1,4 @@
-//! The bootstrap that a host has recorded. Start at [`Founding`].
+//! The bootstrap that a host has recorded. Start at [`Bootstrap`].
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use crate::NodeName;
 /// A bootstrap: all its hosts start as one new etcd cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Founding {
+pub struct Bootstrap {
     /// The initial members, which are etcd's static `initial-cluster`.
     pub nodes: BTreeSet<NodeName>,
     /// Whether the bootstrap is finished. From then on the ordinary rules of membership apply. A majority of the initial members votes: those that
     /// could finish it.
     pub done: bool,
-    /// How often it was restarted, after its remaining data was archived: at most [`Founding::RESTARTS_MAX`] times.
+    /// How often it was restarted, after its remaining data was archived: at most [`Bootstrap::RESTARTS_MAX`] times.
     #[serde(default)]
     pub restarts: u32,
 }
 
-impl Founding {
+impl Bootstrap {
     /// If the bootstrap fails twice, another restart does not help.
     pub const RESTARTS_MAX: u32 = 1;
 

@@ -12,7 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::observation::Rehearsal;
+pub use crate::observation::DryRun;
 use crate::{
     NodeName, Observation,
     backup::BackupDescription,
@@ -48,14 +48,20 @@ pub struct ManifestDifference {
     /// The setting: `--audit-log-path`, `image`, `mount /etc/kubernetes/enc`, `maxPods`.
     pub what: String,
     /// The value that the joining node would have.
-    pub joiner: String,
+    #[serde(rename = "joiner")]
+    pub joining_node: String,
     /// The values on the control-plane nodes. There are several if these differ among themselves.
-    pub masters: BTreeSet<String>,
+    #[serde(rename = "masters")]
+    pub control_plane_nodes: BTreeSet<String>,
 }
 
 impl fmt::Display for ManifestDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let masters: Vec<&str> = self.masters.iter().map(String::as_str).collect();
+        let control_plane_nodes: Vec<&str> = self
+            .control_plane_nodes
+            .iter()
+            .map(String::as_str)
+            .collect();
         let suffix = if self.file == inheritance::KUBELET {
             ""
         } else {
@@ -66,82 +72,83 @@ impl fmt::Display for ManifestDifference {
             "{}{suffix}: {}: {} on the new node, {} on the control-plane nodes",
             self.file,
             self.what,
-            self.joiner,
-            masters.join(" or ")
+            self.joining_node,
+            control_plane_nodes.join(" or ")
         )
     }
 }
 
-/// All differences between the settings that `joiner` would have and those of the serving control-plane nodes. If these differ among themselves, the
+/// All differences between the settings that `joining_node` would have and those of the serving control-plane nodes. If these differ among themselves, the
 /// joining node has to match one of them.
 ///
 /// # Errors
 /// [`Missing`] if the manifests of the joining node were not rendered or not observed, or if those of no control-plane node were.
 pub fn compare(
     seen: &Observation,
-    joiner: &NodeName,
+    joining_node: &NodeName,
 ) -> Result<BTreeSet<ManifestDifference>, Missing> {
-    let facts = seen.host(joiner)?;
-    let Some(rehearsal) = facts.rehearsed.get()? else {
+    let facts = seen.host(joining_node)?;
+    let Some(dry_run) = facts.rendered.get()? else {
         return Err(Missing::not_looked(format!(
-            "the comparison of the settings of {joiner}"
+            "the comparison of the settings of {joining_node}"
         )));
     };
-    let mut masters = Vec::new();
+    let mut control_plane_nodes = Vec::new();
     let mut kubelets = Vec::new();
     for (node, view) in &seen.etcd {
         let takes_part = matches!(view.get(), Ok(Some(view)) if view.linearizable);
-        if node != joiner
+        if node != joining_node
             && takes_part
             && let Ok(host) = seen.host(node)
         {
-            masters.push(Settings::of(node, host, host.manifests.get()?)?);
-            if rehearsal.kubelet.is_some() {
+            control_plane_nodes.push(Settings::of(node, host, host.manifests.get()?)?);
+            if dry_run.kubelet.is_some() {
                 kubelets.extend(host.kubelet.get()?);
             }
         }
     }
-    if masters.is_empty() {
+    if control_plane_nodes.is_empty() {
         return Err(Missing::not_looked(
             "the manifests of a running control-plane node",
         ));
     }
-    let own = Settings::of(joiner, facts, &rehearsal.manifests)?;
-    let mut found = differences(&own, &masters);
-    if let Some(kubelet) = &rehearsal.kubelet {
+    let own = Settings::of(joining_node, facts, &dry_run.manifests)?;
+    let mut found = differences(&own, &control_plane_nodes);
+    if let Some(kubelet) = &dry_run.kubelet {
         found.extend(kubelet_differences(kubelet, facts, &kubelets)?);
     }
     Ok(found)
 }
 
-/// The differences between all kubelets in `masters` and a kubelet with the settings `kubelet` and those that the owner of its host adds. If
-/// `masters` is empty, there are none.
+/// The differences between all kubelets in `control_plane_nodes` and a kubelet with the settings `kubelet` and those that the owner of its host adds. If
+/// `control_plane_nodes` is empty, there are none.
 ///
 /// # Errors
 /// [`Missing`] if the host's own settings were not observed.
 pub fn kubelet_differences(
     kubelet: &Kubelet,
     host: &HostFacts,
-    masters: &[&Kubelet],
+    control_plane_nodes: &[&Kubelet],
 ) -> Result<BTreeSet<ManifestDifference>, Missing> {
-    if masters.is_empty() {
+    if control_plane_nodes.is_empty() {
         return Ok(BTreeSet::new());
     }
     let mut kubelet = kubelet.clone();
     if let Some(there) = host.kubelet.get()? {
         kubelet.own = there.own.clone();
     }
-    let masters: Vec<Settings> = masters
+    let control_plane_nodes: Vec<Settings> = control_plane_nodes
         .iter()
         .map(|one| Settings::of_kubelet(one))
         .collect();
-    let mut found = differences(&Settings::of_kubelet(&kubelet), &masters);
+    let mut found = differences(&Settings::of_kubelet(&kubelet), &control_plane_nodes);
     // The owner of the host may add arguments, labels and taints that the others do not have.
     found.retain(|one| {
-        let has = |mark: &str| one.joiner.split(',').any(|own| own == mark);
-        let has_all = |master: &String| master.split(',').all(has);
-        let more = one.what.starts_with("--") && one.masters.contains(NOTHING);
-        let more_marks = MARKING.contains(&one.what.as_str()) && one.masters.iter().any(has_all);
+        let has = |mark: &str| one.joining_node.split(',').any(|own| own == mark);
+        let has_all = |control_plane_node: &String| control_plane_node.split(',').all(has);
+        let more = one.what.starts_with("--") && one.control_plane_nodes.contains(NOTHING);
+        let more_marks =
+            MARKING.contains(&one.what.as_str()) && one.control_plane_nodes.iter().any(has_all);
         !more && !more_marks
     });
     Ok(found)
@@ -154,7 +161,7 @@ pub(crate) fn compare_with_backup(
     backup: &BackupDescription,
 ) -> Result<BTreeSet<ManifestDifference>, Missing> {
     let facts = seen.host(node)?;
-    let rendered = facts.rehearsed.get()?.as_ref();
+    let rendered = facts.rendered.get()?.as_ref();
     let rendered =
         rendered.ok_or_else(|| Missing::not_looked(format!("the manifests of {node}")))?;
     // Manifests that the operator has copied to the host stay.
@@ -168,19 +175,26 @@ pub(crate) fn compare_with_backup(
     Ok(differences(&own, &[saved]))
 }
 
-fn differences(own: &Settings, masters: &[Settings]) -> BTreeSet<ManifestDifference> {
+fn differences(own: &Settings, control_plane_nodes: &[Settings]) -> BTreeSet<ManifestDifference> {
     let mut keys: BTreeSet<&Key> = own.0.keys().collect();
-    keys.extend(masters.iter().flat_map(|master| master.0.keys()));
+    keys.extend(
+        control_plane_nodes
+            .iter()
+            .flat_map(|control_plane_node| control_plane_node.0.keys()),
+    );
     let mut found = BTreeSet::new();
     for key in keys {
-        let values: BTreeSet<String> = masters.iter().map(|master| master.value(key)).collect();
+        let values: BTreeSet<String> = control_plane_nodes
+            .iter()
+            .map(|control_plane_node| control_plane_node.value(key))
+            .collect();
         let value = own.value(key);
         if !values.contains(&value) {
             found.insert(ManifestDifference {
                 file: key.0.clone(),
                 what: key.1.clone(),
-                joiner: value,
-                masters: values,
+                joining_node: value,
+                control_plane_nodes: values,
             });
         }
     }

@@ -1,5 +1,5 @@
 //! What a host gets to know about the others, besides its own observation. This is only what its guard may need, because every request contains it.
-//! Start at [`Observation::testimony`].
+//! Start at [`Observation::peer_observations`].
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use crate::{
 };
 
 impl Observation {
-    /// The testimony for a host that has to reach the end states `asked`. For that host, everything that is left out was not observed, so a guard
+    /// The observations for a host that has to reach the end states `asked`. For that host, everything that is left out was not observed, so a guard
     /// that needs it refuses.
-    pub fn testimony<'a>(
+    pub fn peer_observations<'a>(
         &self,
         spec: &Spec,
         change: Option<&Change>,
@@ -25,22 +25,22 @@ impl Observation {
         }
         let named = |node: &NodeName| asked.iter().any(|ensure| is_about(ensure, node));
         // A worker that is known to run neither etcd nor an API server has no evidence.
-        let bears_witness = |node: &NodeName| {
+        let has_evidence = |node: &NodeName| {
             let runs_neither = matches!(self.etcd_at(node), Ok(None))
                 && matches!(self.api_at(node), Ok(None))
                 && self.host(node).is_ok();
             !(spec.workers.contains_key(node) && runs_neither) || named(node)
         };
-        let hosts = self.hosts.iter().filter(|(node, _)| bears_witness(node));
+        let hosts = self.hosts.iter().filter(|(node, _)| has_evidence(node));
         Self {
             hosts: hosts
                 .map(|(node, facts)| (node.clone(), without_fence(node, facts)))
                 .collect(),
-            etcd: part(&self.etcd, bears_witness),
-            api: part(&self.api, bears_witness),
-            infra: part(&self.infra, bears_witness),
+            etcd: part(&self.etcd, has_evidence),
+            api: part(&self.api, has_evidence),
+            infra: part(&self.infra, has_evidence),
             targets: self.targets.clone(),
-            sightings: part(&self.sightings, bears_witness),
+            sightings: part(&self.sightings, has_evidence),
         }
     }
 }

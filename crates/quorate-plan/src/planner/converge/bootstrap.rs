@@ -13,23 +13,23 @@ use crate::{
     change::Change,
     guard::{permit, restartable},
     kubeadm::Peer,
-    observation::Founding,
-    planner::{draft::Draft, leaver::Leaver},
+    observation::Bootstrap,
+    planner::{draft::Draft, leaving_node::LeavingNode},
     quorum::{Quorum, needed},
     seen::Missing,
     state::{self, HostState},
-    step::{Handover, Reason, Step},
+    step::{Reason, SecretTransfer, Step},
 };
 
 /// A bootstrap, and how far its initial members can continue it.
 #[derive(Debug, Default)]
 pub(super) struct Begun {
     /// The bootstrap. `None`: the cluster exists, or none has to be bootstrapped.
-    pub(super) founding: Option<Founding>,
+    pub(super) bootstrap: Option<Bootstrap>,
     /// Initial members that were reinstalled after others had begun to write data.
     pub(super) late: BTreeSet<NodeName>,
     /// Those of them without any data: the member that etcd lists for them never ran, or is lost.
-    pub(super) blank: BTreeSet<NodeName>,
+    pub(super) empty: BTreeSet<NodeName>,
     /// Initial members whose data is archived, so that the bootstrap can be restarted.
     pub(super) again: BTreeSet<NodeName>,
 }
@@ -39,15 +39,15 @@ impl Begun {
     ///
     /// # Errors
     /// [`Refusal::BootstrapFailed`] if it was restarted before; [`Missing`] if an initial member was not observed.
-    pub(super) fn of(seen: &Observation, founding: Option<Founding>) -> Result<Self, Refusal> {
-        let Some(mut founding) = founding else {
+    pub(super) fn of(seen: &Observation, bootstrap: Option<Bootstrap>) -> Result<Self, Refusal> {
+        let Some(mut bootstrap) = bootstrap else {
             return Ok(Self::default());
         };
         let mut noted = BTreeSet::new();
         let mut with_data = BTreeSet::new();
-        for node in &founding.nodes {
+        for node in &bootstrap.nodes {
             let facts = seen.host(node)?;
-            if facts.founding.get()?.is_some() {
+            if facts.bootstrap.get()?.is_some() {
                 noted.insert(node.clone());
             }
             if facts.etcd_data.get()?.wal {
@@ -58,25 +58,25 @@ impl Begun {
             // No host has written data yet, so hosts without a record of the bootstrap can still get one.
             BTreeSet::new()
         } else {
-            founding.nodes.difference(&noted).cloned().collect()
+            bootstrap.nodes.difference(&noted).cloned().collect()
         };
         let decides = match Quorum::of(seen) {
             Ok(quorum) => quorum.is_some(),
             Err(_) => false,
         };
-        if decides || noted.len() >= needed(founding.nodes.len()) || late.is_empty() {
+        if decides || noted.len() >= needed(bootstrap.nodes.len()) || late.is_empty() {
             return Ok(Self {
-                founding: Some(founding),
-                blank: late.difference(&with_data).cloned().collect(),
+                bootstrap: Some(bootstrap),
+                empty: late.difference(&with_data).cloned().collect(),
                 late,
                 again: BTreeSet::new(),
             });
         }
-        restartable(seen, &founding.nodes)?;
+        restartable(seen, &bootstrap.nodes)?;
         // The hosts with data were not restarted before. Another host, whose data was just archived, may have the new count already.
-        founding.restarts = Founding::RESTARTS_MAX;
+        bootstrap.restarts = Bootstrap::RESTARTS_MAX;
         Ok(Self {
-            founding: Some(founding),
+            bootstrap: Some(bootstrap),
             again: noted,
             ..Self::default()
         })
@@ -85,50 +85,50 @@ impl Begun {
 
 impl Convergence<'_> {
     /// Plans the bootstrap on these initial members: all of them except those that were reinstalled.
-    pub(super) fn found(
+    pub(super) fn plan_bootstrap(
         &self,
         draft: &mut Draft,
-        founding: &Founding,
-        founders: &BTreeSet<NodeName>,
+        bootstrap: &Bootstrap,
+        initial_members: &BTreeSet<NodeName>,
     ) -> Result<(), Refusal> {
         let stages_before = draft.planning_stages.len();
-        let founds = Change::Found {
-            nodes: founding.nodes.clone(),
+        let bootstraps = Change::Bootstrap {
+            nodes: bootstrap.nodes.clone(),
         };
-        let change = Some(founds.clone());
-        let first = founders
+        let change = Some(bootstraps.clone());
+        let first = initial_members
             .first()
             .ok_or_else(|| Missing::not_looked("an initial control-plane node"))?;
-        let aside = self.again.iter().map(|node| {
-            let founding = founding.clone();
-            let aside = HostState::BootstrapArchived(state::BootstrapArchived { founding });
-            self.host(node, aside, Reason::FoundsAgain)
+        let archived = self.again.iter().map(|node| {
+            let bootstrap = bootstrap.clone();
+            let archived = HostState::BootstrapArchived(state::BootstrapArchived { bootstrap });
+            self.host(node, archived, Reason::BootstrapsAgain)
         });
         draft.stage(
             self.seen,
             "Archive the data of the failed bootstrap",
             change.clone(),
-            aside.collect(),
+            archived.collect(),
         );
-        draft.unmade.extend(self.again.iter().cloned());
+        draft.to_be_removed.extend(self.again.iter().cloned());
         let authority = |of| {
             HostState::Authority(state::Authority {
-                founding: Some(founding.clone()),
+                bootstrap: Some(bootstrap.clone()),
                 of,
             })
         };
-        let made = vec![self.host(first, authority(None), Reason::Founds)];
+        let made = vec![self.host(first, authority(None), Reason::Bootstraps)];
         draft.stage(
             self.seen,
             "Create the certificate authorities",
             change.clone(),
             made,
         );
-        let handed = founders.iter().skip(1).map(|node| Step {
-            handover: Some(Handover::CaSet {
+        let handed = initial_members.iter().skip(1).map(|node| Step {
+            secret_transfer: Some(SecretTransfer::CaSet {
                 from: first.clone(),
             }),
-            ..self.host(node, authority(Some(first.clone())), Reason::Founds)
+            ..self.host(node, authority(Some(first.clone())), Reason::Bootstraps)
         });
         draft.stage(
             self.seen,
@@ -137,9 +137,12 @@ impl Convergence<'_> {
             handed.collect(),
         );
 
-        let members: BTreeSet<Peer> = founding.nodes.iter().map(|node| self.peer(node)).collect();
+        let members: BTreeSet<Peer> = bootstrap.nodes.iter().map(|node| self.peer(node)).collect();
         let mut steps = Vec::new();
-        for peer in members.iter().filter(|peer| founders.contains(&peer.name)) {
+        for peer in members
+            .iter()
+            .filter(|peer| initial_members.contains(&peer.name))
+        {
             let (settings, node) = (self.settings.clone(), peer.clone());
             // The kubelet comes last, so that it finds all manifests when it starts.
             for ensure in [
@@ -154,7 +157,7 @@ impl Convergence<'_> {
                 HostState::EtcdMember(state::EtcdMember {
                     settings: settings.clone(),
                     node: node.clone(),
-                    founders: members.clone(),
+                    initial_members: members.clone(),
                 }),
                 HostState::Kubelet(state::Kubelet {
                     settings,
@@ -162,13 +165,13 @@ impl Convergence<'_> {
                 }),
                 HostState::Serving(state::Serving { node }),
             ] {
-                steps.push(self.host(&peer.name, ensure, Reason::Founds));
+                steps.push(self.host(&peer.name, ensure, Reason::Bootstraps));
             }
         }
         draft.stage(self.seen, "Bootstrap the control plane", change, steps);
         // Judged before the first host is prepared: a host with data cannot be an initial member, and the operator should know that now.
         if draft.planning_stages.len() > stages_before {
-            let _permitted = permit(self.seen, &founds, &self.intent.accepted)?;
+            let _permitted = permit(self.seen, &bootstraps, &self.intent.accepted)?;
         }
         Ok(())
     }
@@ -190,9 +193,9 @@ impl Convergence<'_> {
             return Ok(());
         };
         if !self.voters.contains(node) {
-            let joiner = std::slice::from_ref(node);
-            self.rehearse(draft, joiner)?;
-            self.issue(draft, first, joiner);
+            let joining_node = std::slice::from_ref(node);
+            self.render_manifests(draft, joining_node)?;
+            self.issue(draft, first, joining_node);
         }
         let listed = quorum.by_peer_url(&self.peer(node).peer_url());
         if let Some((id, member)) = listed
@@ -200,10 +203,18 @@ impl Convergence<'_> {
             && !self.voters.contains(node)
         {
             // The listed member never voted, or its data is lost. That its host responds makes no difference.
-            let leaver = Leaver::never_started(node, self.peer(node).address, id, member);
-            self.remove(draft, first, &leaver, quorum.voter_count(), Some(node), []);
-            self.clear_places(draft, first, &leaver);
-            draft.unmade.insert(node.clone());
+            let leaving_node =
+                LeavingNode::never_started(node, self.peer(node).address, id, member);
+            self.remove(
+                draft,
+                first,
+                &leaving_node,
+                quorum.voter_count(),
+                Some(node),
+                [],
+            );
+            self.clear_places(draft, first, &leaving_node);
+            draft.to_be_removed.insert(node.clone());
         }
         let disk = self.etcd_volume(node).into_iter().collect();
         draft.stage(
@@ -230,12 +241,12 @@ impl Convergence<'_> {
             })
             .collect();
         if self.late.is_empty() {
-            steps.extend(self.founding_over(nodes));
+            steps.extend(self.bootstrap_finished(nodes));
         }
         draft.stage(self.seen, "Install the empty-data guard", None, steps);
     }
 
-    pub(super) fn founding_over(&self, nodes: &BTreeSet<NodeName>) -> Vec<Step> {
+    pub(super) fn bootstrap_finished(&self, nodes: &BTreeSet<NodeName>) -> Vec<Step> {
         let over = |node| {
             self.host(
                 node,

@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 
 use quorate_exec::{
-    Hosts as _, World as Seams,
-    carried::{self, Round},
-    consider, fence,
-    fence::Held,
+    Environment, Hosts as _, consider, fence,
+    fence::HeldLock,
+    relayed::{self, Round},
 };
 use quorate_plan::{
-    Event, Goal, Intent, Operator, event::Verdict, intent::Landmark, spec::BringUp,
+    Event, Goal, Intent, Operator, event::Verdict, intent::Checkpoint, spec::BringUp,
 };
 use quorate_testkit::{
     World,
@@ -23,7 +22,7 @@ use quorate_testkit::{
 /// More rounds than any test needs. Even one round for each step of a host would be far fewer.
 const ROUNDS_MAX: usize = 200;
 
-type Seam = Seams<MemoryHosts, MemoryInfra>;
+type Seam = Environment<MemoryHosts, MemoryInfra>;
 
 fn given() -> Cluster {
     Cluster {
@@ -51,7 +50,7 @@ fn behind_a_shared_address() -> Cluster {
     }
 }
 
-async fn taken(seams: &Seam, intent: &Intent, operator: &Operator) -> Held {
+async fn taken(seams: &Seam, intent: &Intent, operator: &Operator) -> HeldLock {
     let (seen, planning) = consider(seams, intent, &mut |_, _| {}).await;
     assert_eq!(planning.refused, []);
     fence::take(&seams.hosts, &seen, intent, &planning.plan, operator)
@@ -79,10 +78,10 @@ async fn hand_over(seams: &Seam, round: &Round) {
 }
 
 /// Executes the provider's steps of a round, after the hosts have executed theirs.
-async fn provided(seams: &Seam, held: &Held, round: &Round) {
+async fn provided(seams: &Seam, held: &HeldLock, round: &Round) {
     let open = &round.provider;
     assert!(open.iter().all(|one| !one.differences.is_empty()));
-    let steps = carried::provide(seams, held.claim(), &mut |_| {}).await;
+    let steps = relayed::provide(seams, held.claim(), &mut |_| {}).await;
     assert_eq!(steps, Ok(open.len()), "{}", round.stage.title);
 }
 
@@ -91,7 +90,7 @@ async fn play(shared: &Shared, intent: &Intent, run: u32, rounds_max: usize) -> 
     let (seams, handle) = shared.operator(operator(run), Script::none());
     let held = taken(&seams, intent, &operator(run)).await;
     for number in 0..rounds_max {
-        let Some(round) = carried::next(&seams, held.claim()).await.unwrap() else {
+        let Some(round) = relayed::next(&seams, held.claim()).await.unwrap() else {
             let kept = held.release(&seams.hosts).await;
             assert!(kept.is_empty(), "{kept:?}");
             handle.kill();
@@ -160,20 +159,20 @@ async fn a_play_that_is_given_up_at_any_round_is_taken_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outranked_play_is_told_and_hands_nothing_over() {
+async fn a_superseded_play_is_told_and_hands_nothing_over() {
     let cluster = given();
     let intent = cluster.intent();
     let shared = Shared::new(World::new(&cluster.spec()));
     let (seams, handle) = shared.operator(operator(1), Script::none());
     let held = taken(&seams, &intent, &operator(1)).await;
-    let round = carried::next(&seams, held.claim()).await.unwrap().unwrap();
+    let round = relayed::next(&seams, held.claim()).await.unwrap().unwrap();
     hand_over(&seams, &round).await;
     handle.kill();
     // The same person continues in another shell.
     let (others, _other) = shared.operator(operator(2), Script::none());
     let _others_now = taken(&others, &intent, &operator(2)).await;
     let (seams, _again) = shared.operator(operator(1), Script::none());
-    match carried::next(&seams, held.claim()).await {
+    match relayed::next(&seams, held.claim()).await {
         Err(Verdict::Refused { refusals }) => assert!(
             refusals
                 .iter()
@@ -185,7 +184,7 @@ async fn an_outranked_play_is_told_and_hands_nothing_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_a_master_down_no_join_is_asked_for() {
+async fn with_a_control_plane_node_down_no_join_is_asked_for() {
     let three = Cluster {
         workers: 0,
         ..given()
@@ -194,7 +193,7 @@ async fn with_a_master_down_no_join_is_asked_for() {
     play(&shared, &three.intent(), 1, ROUNDS_MAX).await;
     shared.rest().await;
     let five = Cluster {
-        masters: 5,
+        control_plane_nodes: 5,
         ..three
     };
     shared.change(|world| world.know(&five.spec()));
@@ -202,22 +201,22 @@ async fn with_a_master_down_no_join_is_asked_for() {
     let held = taken(&seams, &five.intent(), &operator(2)).await;
     shared.change(|world| world.power_off(&node("cp-3")));
     let before = shared.effects();
-    let next = carried::next(&seams, held.claim()).await;
+    let next = relayed::next(&seams, held.claim()).await;
     assert!(
-        matches!(next, Err(Verdict::Unseen { .. } | Verdict::Refused { .. })),
+        matches!(next, Err(Verdict::Unknown { .. } | Verdict::Refused { .. })),
         "{next:?}"
     );
     assert_eq!(shared.effects(), before, "nobody was asked for anything");
 }
 
 /// Executes rounds until one has a step for the provider.
-async fn until_provider(seams: &Seam, held: &Held) -> Round {
+async fn until_provider(seams: &Seam, held: &HeldLock) -> Round {
     for _ in 0..ROUNDS_MAX {
-        let round = carried::next(seams, held.claim()).await.unwrap().unwrap();
+        let round = relayed::next(seams, held.claim()).await.unwrap().unwrap();
         if !round.provider.is_empty() {
             return round;
         }
-        let early = carried::provide(seams, held.claim(), &mut |_| {}).await;
+        let early = relayed::provide(seams, held.claim(), &mut |_| {}).await;
         assert_eq!(early, Ok(0), "{}: hosts have to act", round.stage.title);
         hand_over(seams, &round).await;
     }
@@ -234,7 +233,7 @@ async fn a_target_is_waited_for_and_told() {
     let held = taken(&seams, &cluster.intent(), &operator(1)).await;
     let round = until_provider(&seams, &held).await;
     let mut lines = Vec::new();
-    let steps = carried::provide(&seams, held.claim(), &mut |event| {
+    let steps = relayed::provide(&seams, held.claim(), &mut |event| {
         if let Event::StepProgress { line, .. } = event {
             lines.push(line);
         }
@@ -248,7 +247,7 @@ async fn a_target_is_waited_for_and_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outranked_play_asks_the_provider_for_nothing() {
+async fn a_superseded_play_asks_the_provider_for_nothing() {
     let cluster = behind_nlb();
     let intent = cluster.intent();
     let shared = Shared::new(World::new(&cluster.spec()));
@@ -259,7 +258,7 @@ async fn an_outranked_play_asks_the_provider_for_nothing() {
     let (others, _other) = shared.operator(operator(2), Script::none());
     let _others_now = taken(&others, &intent, &operator(2)).await;
     let (seams, _again) = shared.operator(operator(1), Script::none());
-    match carried::provide(&seams, held.claim(), &mut |_| {}).await {
+    match relayed::provide(&seams, held.claim(), &mut |_| {}).await {
         Err(Verdict::Refused { refusals }) => assert!(
             refusals
                 .iter()
@@ -272,9 +271,9 @@ async fn an_outranked_play_asks_the_provider_for_nothing() {
 }
 
 /// An existing cluster with one control-plane node and a worker, and the intent to have three control-plane nodes, which may share an address.
-async fn somebody_elses(to_share: bool) -> (Shared, Intent) {
+async fn existing_cluster(to_share: bool) -> (Shared, Intent) {
     let one = Cluster {
-        masters: 1,
+        control_plane_nodes: 1,
         flannel: false,
         ..given()
     };
@@ -282,12 +281,15 @@ async fn somebody_elses(to_share: bool) -> (Shared, Intent) {
     let run = apply(&shared, &one.intent(), operator(1), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.rest().await;
-    let mut three = Cluster { masters: 3, ..one };
+    let mut three = Cluster {
+        control_plane_nodes: 3,
+        ..one
+    };
     if to_share {
         (three.shared, three.balancers) = (true, 0);
     }
     shared.change(|world| {
-        world.somebody_elses();
+        world.existing_cluster();
         world.know(&three.spec());
     });
     let intent = Intent {
@@ -300,13 +302,13 @@ async fn somebody_elses(to_share: bool) -> (Shared, Intent) {
 #[tokio::test(start_paused = true)]
 async fn rounds_convert_as_a_run_does() {
     for to_share in [false, true] {
-        let (shared, intent) = somebody_elses(to_share).await;
+        let (shared, intent) = existing_cluster(to_share).await;
         let run = apply(&shared, &intent, operator(2), Script::none()).await;
         assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
         shared.rest().await;
         let expected = render::lasting(&shared.world());
 
-        let (shared, intent) = somebody_elses(to_share).await;
+        let (shared, intent) = existing_cluster(to_share).await;
         let rounds = play(&shared, &intent, 2, ROUNDS_MAX).await;
         assert!(rounds < ROUNDS_MAX);
         shared.rest().await;
@@ -318,10 +320,10 @@ async fn rounds_convert_as_a_run_does() {
 
 #[tokio::test(start_paused = true)]
 async fn rounds_take_a_conversion_back() {
-    let (shared, intent) = somebody_elses(false).await;
+    let (shared, intent) = existing_cluster(false).await;
     let convert = Intent {
         goal: Goal::Convert {
-            pause_after: Some(Landmark::Kubeconfigs),
+            pause_after: Some(Checkpoint::Kubeconfigs),
         },
         ..intent.clone()
     };

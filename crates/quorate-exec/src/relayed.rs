@@ -16,16 +16,16 @@ use quorate_plan::{
     observation::Fencing,
     plan,
     state::Difference,
-    wire::Carried,
+    wire::RelayedRequest,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    fence::Held,
-    observe::{Sight, arriving_max},
+    fence::HeldLock,
+    observe::{TimedObservation, arriving_max},
     pace,
     run::{act_on, ended, is_final, refused},
-    seam::{HostError, Hosts, Infra, Ticket, World},
+    seam::{Environment, HostError, Hosts, Infra, Ticket},
     side_by_side::side_by_side,
 };
 
@@ -41,15 +41,15 @@ pub struct Round {
     /// Open steps that need the provider. [`provide`] executes them.
     pub provider: Vec<Open>,
     /// The observations that all requests of this round share. They are not part of the single requests, see [`Round::whole`].
-    pub testimony: Observation,
+    pub peer_observations: Observation,
 }
 
 impl Round {
     /// The complete request for a host, including the observations.
-    pub fn whole(&self, asked: &Asked) -> Carried {
-        let mut carried = asked.carried.clone();
-        carried.request.testimony = self.testimony.clone();
-        carried
+    pub fn whole(&self, asked: &Asked) -> RelayedRequest {
+        let mut relayed = asked.relayed.clone();
+        relayed.request.peer_observations = self.peer_observations.clone();
+        relayed
     }
 }
 
@@ -72,7 +72,7 @@ pub struct Asked {
     /// The current differences from the end state, as far as the observation shows them.
     pub differences: Vec<Difference>,
     /// The request, without the observations of the round.
-    pub carried: Carried,
+    pub relayed: RelayedRequest,
 }
 
 /// Returns the next round of the operation whose lock `claim` describes, or `None` if nothing is left to do.
@@ -82,14 +82,14 @@ pub struct Asked {
 /// # Errors
 /// The reason why there is no next round.
 pub async fn next<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     claim: &Claim,
 ) -> Result<Option<Round>, Verdict> {
     let intent = &claim.intent;
-    let Some((Next { stage, left }, firsts, sight)) = open_stage(world, claim).await? else {
+    let Some((Next { stage, left }, firsts, observed)) = open_stage(world, claim).await? else {
         return Ok(None);
     };
-    let held = Held::again(claim.clone());
+    let held = HeldLock::again(claim.clone());
     let mut provider = Vec::new();
     let mut by_host = Vec::new();
     for (node, step) in firsts {
@@ -105,23 +105,23 @@ pub async fn next<H: Hosts, I: Infra>(
     )
     .await;
     // Observe again for a membership change: a ticket must be older than the evidence, and the evidence must not age while tickets are issued.
-    let mut sight = match stage.change {
-        Some(_) => Sight::look(world, intent).await,
-        None => sight,
+    let mut observed = match stage.change {
+        Some(_) => TimedObservation::look(world, intent).await,
+        None => observed,
     };
-    let seen = sight.now();
+    let seen = observed.now();
     let mut asked = Vec::new();
     for ((node, ensure, step), ticket) in by_host.into_iter().zip(tickets) {
         let (ticket, sealed) = ticket.map_err(|error| verdict(&step, error))?;
         asked.push(Asked {
             differences: open(&step, seen),
-            carried: Carried {
+            relayed: RelayedRequest {
                 ticket: ticket.recipient,
                 request: Request {
                     receipt: ticket.receipt,
                     ..request(claim, &stage, &ensure, sealed)
                 },
-                testimony: None,
+                peer_observations: None,
             },
             on: node,
             step,
@@ -134,14 +134,14 @@ pub async fn next<H: Hosts, I: Infra>(
             step,
         })
         .collect();
-    let ensures = asked.iter().map(|asked| &asked.carried.request.ensure);
-    let testimony = seen.testimony(&intent.spec, stage.change.as_ref(), ensures);
+    let ensures = asked.iter().map(|asked| &asked.relayed.request.ensure);
+    let peer_observations = seen.peer_observations(&intent.spec, stage.change.as_ref(), ensures);
     Ok(Some(Round {
         stage,
         left,
         asked,
         provider,
-        testimony,
+        peer_observations,
     }))
 }
 
@@ -153,11 +153,11 @@ pub async fn next<H: Hosts, I: Infra>(
 /// # Errors
 /// The reason why a step is not complete.
 pub async fn provide<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     claim: &Claim,
     emit: &mut dyn FnMut(Event),
 ) -> Result<usize, Verdict> {
-    let Some((next, firsts, mut sight)) = open_stage(world, claim).await? else {
+    let Some((next, firsts, mut observed)) = open_stage(world, claim).await? else {
         return Ok(0);
     };
     let mut steps = Vec::new();
@@ -173,11 +173,11 @@ pub async fn provide<H: Hosts, I: Infra>(
     if stage.steps.is_empty() {
         return Ok(0);
     }
-    let held = Held::again(claim.clone());
-    held.on_masters(&world.hosts, sight.now())
+    let held = HeldLock::again(claim.clone());
+    held.on_control_plane(&world.hosts, observed.now())
         .await
         .map_err(|refusal| refused(vec![refusal]))?;
-    act_on(&stage, sight, &claim.intent, world, &held, emit).await?;
+    act_on(&stage, observed, &claim.intent, world, &held, emit).await?;
     Ok(stage.steps.len())
 }
 
@@ -204,7 +204,7 @@ pub fn open(step: &Step, seen: &Observation) -> Vec<Difference> {
 /// Prepares a host for one request: takes the lock there, gets its ticket, and lets other hosts encrypt secrets for it.
 async fn ticket<H: Hosts>(
     hosts: &H,
-    held: &Held,
+    held: &HeldLock,
     node: &NodeName,
     ensure: &HostState,
     step: &Step,
@@ -212,10 +212,10 @@ async fn ticket<H: Hosts>(
     held.on(hosts, node).await?;
     let ticket = hosts.ticket(node, ensure).await?;
     let mut sealed = Vec::new();
-    if let Some(handover) = &step.handover {
-        held.on(hosts, handover.from()).await?;
+    if let Some(secret_transfer) = &step.secret_transfer {
+        held.on(hosts, secret_transfer.from()).await?;
         let to = &ticket.recipient;
-        sealed.push(hosts.seal(held.fence(), handover, to).await?);
+        sealed.push(hosts.seal(held.fence(), secret_transfer, to).await?);
     }
     Ok((ticket, sealed))
 }
@@ -225,23 +225,23 @@ type Firsts = Vec<(NodeName, Step)>;
 
 /// Observes and plans until a stage can be executed, nothing is left, or neither is going to happen.
 async fn open_stage<H: Hosts, I: Infra>(
-    world: &World<H, I>,
+    world: &Environment<H, I>,
     claim: &Claim,
-) -> Result<Option<(Next, Firsts, Sight)>, Verdict> {
+) -> Result<Option<(Next, Firsts, TimedObservation)>, Verdict> {
     let since = Instant::now();
     let mut pause = pace::LOOK_PAUSE_MIN;
     loop {
-        let mut sight = Sight::look(world, &claim.intent).await;
-        let hold = match judge(claim, sight.now()) {
+        let mut observed = TimedObservation::look(world, &claim.intent).await;
+        let hold = match judge(claim, observed.now()) {
             Ok(None) => return Ok(None),
-            Ok(Some((next, firsts))) => return Ok(Some((next, firsts, sight))),
+            Ok(Some((next, firsts))) => return Ok(Some((next, firsts, observed))),
             Err(hold) => hold,
         };
         // The previous round may have changed the cluster a moment ago.
         let patience = match &hold {
             Hold::Refused(refusals) if refusals.iter().any(is_final) => Duration::ZERO,
-            Hold::Refused(_) | Hold::Departed(_) | Hold::More(_) => pace::SETTLING_MAX,
-            Hold::Waiting(_) => arriving_max(sight.now()).max(pace::SETTLING_MAX),
+            Hold::Refused(_) | Hold::PlanChanged(_) | Hold::More(_) => pace::SETTLING_MAX,
+            Hold::Waiting(_) => arriving_max(observed.now()).max(pace::SETTLING_MAX),
         };
         if since.elapsed() >= patience {
             return Err(ended(hold));
@@ -306,7 +306,7 @@ fn request(claim: &Claim, stage: &Stage, ensure: &HostState, sealed: Vec<Sealed>
         sealed,
         receipt: None,
         accepted: claim.intent.accepted.clone(),
-        testimony: Observation::default(),
+        peer_observations: Observation::default(),
     }
 }
 
@@ -314,7 +314,7 @@ fn verdict(step: &Step, error: HostError) -> Verdict {
     match error {
         HostError::Refused { refusal, .. } => refused(vec![*refusal]),
         HostError::Failed { error, .. } => failed(step, escape::text(&error)),
-        HostError::Busy { .. } | HostError::Unreachable { .. } => Verdict::Unseen {
+        HostError::Busy { .. } | HostError::Unreachable { .. } => Verdict::Unknown {
             missing: vec![escape::line(&error.to_string())],
         },
     }

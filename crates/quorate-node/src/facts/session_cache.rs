@@ -1,4 +1,4 @@
-//! Finds the etcd members from which this host's etcd has recently received data. Start at [`Heard::active`].
+//! Finds the etcd members from which this host's etcd has recently received data. Start at [`SessionCache::active`].
 //!
 //! If a peer stops responding, etcd continues to report a stream with it until TCP notices, which takes minutes. But etcd also counts the bytes that
 //! it receives from each peer, and each follower responds to the leader ten times a second. So a session compares the counters of successive
@@ -12,7 +12,7 @@ use std::{
 
 use quorate_plan::{MemberId, Missing, Seen};
 
-use super::stored::Census;
+use super::stored::AddressSearch;
 
 /// A follower is inactive if the leader has received nothing from it for this long. That is fifty heartbeats, and five times etcd's election timeout.
 const SILENT_MAX: Duration = Duration::from_secs(5);
@@ -28,21 +28,21 @@ pub(crate) struct Counted {
 
 /// The memory of one session.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
-    ear: Mutex<Option<Ear>>,
+pub(crate) struct SessionCache {
+    counters: Mutex<Option<Counters>>,
     /// The last search for objects that contain an old address.
-    pub(super) census: Census,
+    pub(super) address_search: AddressSearch,
 }
 
 #[derive(Debug)]
-struct Ear {
+struct Counters {
     /// The Raft term of these counters. In another term, the followers may have responded to another leader.
     term: u64,
     /// The number of received bytes, and when an observation last found it changed.
     peers: BTreeMap<MemberId, (u64, Instant)>,
 }
 
-impl Heard {
+impl SessionCache {
     /// The members that respond to this one, which is the leader in `term`. `None` for `term`: it is not the leader, and followers do not exchange
     /// data with each other. The first observation can only use the streams.
     pub(super) fn active(
@@ -51,7 +51,7 @@ impl Heard {
         counted: &Seen<Counted>,
         now: Instant,
     ) -> Seen<BTreeSet<MemberId>> {
-        let mut memory = self.ear.lock().expect("the mutex is not poisoned");
+        let mut memory = self.counters.lock().expect("the mutex is not poisoned");
         let Some(term) = term else {
             *memory = None;
             return Seen::Unknown(Missing::unreadable(
@@ -63,9 +63,9 @@ impl Heard {
             Ok(counted) => counted,
             Err(missing) => return Seen::Unknown(missing),
         };
-        let ear = match &mut *memory {
-            Some(ear) if ear.term == term => ear,
-            other => other.insert(Ear {
+        let counters = match &mut *memory {
+            Some(counters) if counters.term == term => counters,
+            other => other.insert(Counters {
                 term,
                 peers: BTreeMap::new(),
             }),
@@ -73,7 +73,7 @@ impl Heard {
         let mut active = BTreeSet::new();
         for peer in &counted.streams {
             let bytes = counted.received.get(peer).copied().unwrap_or_default();
-            let (last, since) = ear.peers.entry(*peer).or_insert((bytes, now));
+            let (last, since) = counters.peers.entry(*peer).or_insert((bytes, now));
             if *last != bytes {
                 (*last, *since) = (bytes, now);
             }
@@ -101,11 +101,11 @@ mod tests {
 
     #[test]
     fn silence_is_counted_by_looks_of_the_same_leader() {
-        let heard = Heard::default();
+        let session_cache = SessionCache::default();
         let begin = Instant::now();
         let at = |s| begin + Duration::from_secs(s);
         let active = |term, peers: &[(u64, u64)], s| {
-            let seen = heard.active(Some(term), &counted(peers), at(s));
+            let seen = session_cache.active(Some(term), &counted(peers), at(s));
             let ids: Vec<u64> = seen.get().unwrap().iter().map(|id| id.0).collect();
             ids
         };
@@ -126,18 +126,18 @@ mod tests {
 
     #[test]
     fn a_follower_cannot_say() {
-        let heard = Heard::default();
+        let session_cache = SessionCache::default();
         let now = Instant::now();
-        let seen = heard.active(None, &counted(&[(2, 1)]), now);
+        let seen = session_cache.active(None, &counted(&[(2, 1)]), now);
         assert!(seen.get().is_err());
-        let unseen = Seen::Unknown(Missing::not_looked("metrics"));
-        assert!(heard.active(Some(1), &unseen, now).get().is_err());
+        let unknown = Seen::Unknown(Missing::not_looked("metrics"));
+        assert!(session_cache.active(Some(1), &unknown, now).get().is_err());
         // The counters from its earlier time as the leader are discarded.
-        let led = heard.active(Some(1), &counted(&[(2, 1)]), now);
+        let led = session_cache.active(Some(1), &counted(&[(2, 1)]), now);
         assert!(led.get().is_ok());
-        let _follows = heard.active(None, &counted(&[(2, 1)]), now);
+        let _follows = session_cache.active(None, &counted(&[(2, 1)]), now);
         let later = now + SILENT_MAX;
-        let seen = heard.active(Some(1), &counted(&[(2, 1)]), later);
+        let seen = session_cache.active(Some(1), &counted(&[(2, 1)]), later);
         assert_eq!(seen.get().unwrap().len(), 1);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Foreign;
 use crate::{
     NodeName, Refusal,
-    observation::{Caller, HostFacts, Stored},
+    observation::{ConnectedClient, HostFacts, Stored},
     seen::Missing,
     spec::{BalancerSpec, Role},
     state::addresses_of,
@@ -23,7 +23,7 @@ const OWN: [&str; 4] = [
 ];
 
 /// Programs that stages of the conversion switch to the endpoint.
-const LED: [&str; 2] = ["kubelet", "kube-proxy"];
+const SWITCHED: [&str; 2] = ["kubelet", "kube-proxy"];
 
 /// Clients that are connected to the old address although they could use the endpoint, by the host that observed them, and objects in the cluster
 /// that contain the address. Accepted findings are left out.
@@ -32,11 +32,11 @@ const LED: [&str; 2] = ["kubelet", "kube-proxy"];
 /// [`Missing`] if a host did not report its connections.
 pub(in crate::planner) fn refusals(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Missing> {
     let mut found = Vec::new();
-    for (node, callers) in callers(foreign)? {
+    for (node, connected_clients) in connected_clients(foreign)? {
         let name = by_records(foreign).then(|| foreign.intent.spec.endpoint.host.clone());
         let refusal = Refusal::OldAddressInUse {
             node,
-            callers,
+            connected_clients,
             name,
         };
         if !refusal.accepted(&foreign.intent.accepted) {
@@ -75,7 +75,9 @@ pub(in crate::planner) fn stored(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, 
     })
 }
 
-fn callers(foreign: &Foreign<'_>) -> Result<BTreeMap<NodeName, BTreeSet<Caller>>, Missing> {
+fn connected_clients(
+    foreign: &Foreign<'_>,
+) -> Result<BTreeMap<NodeName, BTreeSet<ConnectedClient>>, Missing> {
     let mut found = BTreeMap::new();
     for (node, _, role) in foreign.intent.spec.machines() {
         match role {
@@ -87,9 +89,9 @@ fn callers(foreign: &Foreign<'_>) -> Result<BTreeMap<NodeName, BTreeSet<Caller>>
             Role::ControlPlane | Role::Worker => {}
         }
         let facts = foreign.seen.host(node)?;
-        let callers = of_host(foreign, node, facts)?;
-        if !callers.is_empty() {
-            found.insert(node.clone(), callers);
+        let connected_clients = of_host(foreign, node, facts)?;
+        if !connected_clients.is_empty() {
+            found.insert(node.clone(), connected_clients);
         }
     }
     Ok(found)
@@ -104,39 +106,39 @@ fn of_host(
     foreign: &Foreign<'_>,
     node: &NodeName,
     facts: &HostFacts,
-) -> Result<BTreeSet<Caller>, Missing> {
+) -> Result<BTreeSet<ConnectedClient>, Missing> {
     let spec = &foreign.intent.spec;
     let ways = addresses_of(&spec.endpoint, facts)?;
     let old = foreign.original.address;
-    let elsewhere = |caller: &Caller| {
+    let elsewhere = |client: &ConnectedClient| {
         let machines = spec.machines();
         let mut others = machines.filter(|(name, ..)| *name != node);
         // A connection from another host of the cluster is reported by that host, or comes through a Service.
-        others.any(|(_, machine, _)| machine.address == caller.from)
+        others.any(|(_, machine, _)| machine.address == client.from)
     };
-    let own = |caller: &Caller| {
-        let process = caller.process.as_deref();
+    let own = |client: &ConnectedClient| {
+        let process = client.process.as_deref();
         // Quorate's own programs on that host: another observation, or a load balancer beside the API server.
         let is_own = |process: &str| OWN.contains(&process) || process.starts_with("quorate-");
         *node == foreign.original.name && process.is_some_and(is_own)
     };
     // Earlier stages have switched these programs and restarted them with the endpoint's name.
     let by_records = by_records(foreign);
-    let led = |caller: &Caller| {
-        let process = caller.process.as_deref();
-        by_records && process.is_some_and(|process| LED.contains(&process))
+    let led = |client: &ConnectedClient| {
+        let process = client.process.as_deref();
+        by_records && process.is_some_and(|process| SWITCHED.contains(&process))
     };
     // A connection from a load balancer belongs to a client of the endpoint. The endpoint's name resolves to the load balancer's address.
-    let balancer = |caller: &Caller| ways.iter().any(|way| way.ip() == caller.from);
+    let balancer = |client: &ConnectedClient| ways.iter().any(|way| way.ip() == client.from);
     let by_endpoint =
-        |caller: &Caller| !by_records && (ways.contains(&caller.to) || balancer(caller));
-    let callers = facts.conversion()?.callers.get()?;
-    let counted = callers.iter().filter(|caller| {
-        caller.to.ip() == old
-            && !by_endpoint(caller)
-            && !elsewhere(caller)
-            && !own(caller)
-            && !led(caller)
+        |client: &ConnectedClient| !by_records && (ways.contains(&client.to) || balancer(client));
+    let connected_clients = facts.conversion()?.connected_clients.get()?;
+    let counted = connected_clients.iter().filter(|client| {
+        client.to.ip() == old
+            && !by_endpoint(client)
+            && !elsewhere(client)
+            && !own(client)
+            && !led(client)
     });
     Ok(counted.cloned().collect())
 }

@@ -9,7 +9,7 @@ use crate::{
         Before, alone, balancer, cluster_file, endpoint, kept, new_kubeconfig, nothing_to_undo,
         old_kubeconfig, refused, trusted,
     },
-    foreign::{Foreign, MASTER, Shape, WORKERS},
+    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::same,
     load::Load,
     stage::{Stage, tail},
@@ -44,7 +44,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = &foreign.hosts;
     let file = &cluster_file(stage, hosts, NAME)?;
     trusted(stage, hosts, file)?;
-    let admin = hosts.run(MASTER, "cat /etc/kubernetes/admin.conf")?;
+    let admin = hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?;
     hosts.run(
         HOLDS_ON.0,
         &format!("umask 077; cat >/root/legacy.conf <<'END'\n{admin}END\n{HOLD}"),
@@ -68,7 +68,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let part_new = [("led to the endpoint, at the new address", at_new.now())];
     let words = refused(stage, file, &["old-address-in-use", "old-address-stored"])?;
     named(stage, &words);
-    leads_to(stage, hosts, &hosts.address("lb-1")?.to_string(), ADDRESS);
+    points_to(stage, hosts, &hosts.address("lb-1")?.to_string(), ADDRESS);
     led(stage, &foreign, &format!("https://{}:6443", endpoint(NAME)))?;
     alone(stage, hosts)?;
     before.unharmed_but(stage, &foreign, &PROXY)?;
@@ -78,7 +78,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
     let what = "taken back, kubeconfigs and all else of the hosts and the cluster are byte for byte what they were";
     same(stage, what, &kept(&foreign)?, &was);
-    leads_to(stage, hosts, ADDRESS, &hosts.address("lb-1")?.to_string());
+    points_to(stage, hosts, ADDRESS, &hosts.address("lb-1")?.to_string());
     alone(stage, hosts)?;
     before.unharmed_but(stage, &foreign, &PROXY)?;
     nothing_to_undo(stage, file)?;
@@ -123,7 +123,7 @@ fn named(stage: &mut Stage, words: &str) {
 }
 
 /// Checks with `ss` that the kubelet and kube-proxy of each worker are connected to one address and not to the other.
-fn leads_to(stage: &mut Stage, hosts: &Bare, address: &str, other: &str) {
+fn points_to(stage: &mut Stage, hosts: &Bare, address: &str, other: &str) {
     for worker in WORKERS {
         let connected = |address: &str, process: &str| {
             format!("ss -Htnp dst {address}:6443 | grep -q '\"{process}\"'")
@@ -143,7 +143,7 @@ fn led(stage: &mut Stage, foreign: &Foreign, server: &str) -> Result<()> {
     let asked = "
 kubectl -n kube-public get configmap cluster-info -o jsonpath='{.data.kubeconfig}'
 kubectl -n kube-system get configmap kube-proxy -o jsonpath='{.data.kubeconfig\\.conf}'";
-    let mut told = vec![foreign.on_master(asked)?];
+    let mut told = vec![foreign.on_first_node(asked)?];
     for worker in WORKERS {
         told.push(
             foreign

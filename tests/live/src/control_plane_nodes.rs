@@ -19,7 +19,7 @@ use crate::{
     bare::Bare,
     bring_up::healthy,
     judge::{Api, leader, members},
-    killed, leaver,
+    killed, leaving_node,
     load::Load,
     stage::{Stage, said, tail},
 };
@@ -34,37 +34,37 @@ const SHOWS_MAX: Duration = Duration::from_secs(60);
 
 /// Replaces a dead control-plane node, and then the healthy one that leads etcd.
 pub fn replaced(stage: &mut Stage) -> Result<()> {
-    let masters = Masters::begin(stage, SWAP, "172.31.65.0/24")?;
+    let control_plane_nodes = ControlPlaneNodes::begin(stage, SWAP, "172.31.65.0/24")?;
     let load = Load::start(&stage.directory.join("kubeconfig"))?;
-    let parts = masters.replace_two(stage, &load)?;
+    let parts = control_plane_nodes.replace_two(stage, &load)?;
     load.finish(stage, &parts)?;
-    masters.api.no_join_secrets(stage)?;
-    masters.nothing_to_do(stage)
+    control_plane_nodes.api.no_join_secrets(stage)?;
+    control_plane_nodes.nothing_to_do(stage)
 }
 
 /// Replaces a control-plane node that is cut off and comes back later.
 pub fn isolated(stage: &mut Stage) -> Result<()> {
-    let masters = Masters::begin(stage, SWAP, "172.31.65.0/24")?;
+    let control_plane_nodes = ControlPlaneNodes::begin(stage, SWAP, "172.31.65.0/24")?;
     let load = Load::start(&stage.directory.join("kubeconfig"))?;
-    let parts = masters.replace_isolated(stage, &load)?;
+    let parts = control_plane_nodes.replace_isolated(stage, &load)?;
     load.finish(stage, &parts)?;
-    masters.api.no_join_secrets(stage)?;
-    masters.nothing_to_do(stage)
+    control_plane_nodes.api.no_join_secrets(stage)?;
+    control_plane_nodes.nothing_to_do(stage)
 }
 
 /// Goes from three control-plane nodes to five and back, with an interrupted join and two operators at the same time.
 pub fn counted(stage: &mut Stage) -> Result<()> {
-    let masters = Masters::begin(stage, "live-count", "172.31.66.0/24")?;
+    let control_plane_nodes = ControlPlaneNodes::begin(stage, "live-count", "172.31.66.0/24")?;
     let load = Load::start(&stage.directory.join("kubeconfig"))?;
-    let parts = masters.grow_and_shrink(stage, &load)?;
+    let parts = control_plane_nodes.grow_and_shrink(stage, &load)?;
     load.finish(stage, &parts)?;
-    masters.api.no_join_secrets(stage)?;
-    masters.nothing_to_do(stage)
+    control_plane_nodes.api.no_join_secrets(stage)?;
+    control_plane_nodes.nothing_to_do(stage)
 }
 
 /// Replaces a control-plane node, and goes to five and back. Every run of `apply` is killed at its next step.
 pub fn broken_off(stage: &mut Stage) -> Result<()> {
-    let masters = Masters::begin(stage, "live-break", "172.31.67.0/24")?;
+    let control_plane_nodes = ControlPlaneNodes::begin(stage, "live-break", "172.31.67.0/24")?;
     let load = Load::start(&stage.directory.join("kubeconfig"))?;
     let mut parts = Parts::new();
     let mut kills = 0;
@@ -77,11 +77,12 @@ pub fn broken_off(stage: &mut Stage) -> Result<()> {
         ("five become three", &["cp-4", "cp-5", "cp-6"]),
     ] {
         parts.push((part, load.now()));
-        masters.want(stage, wanted)?;
-        let killed = killed::until_done(stage, &["apply", "--yes", "-f", &masters.file])?;
+        control_plane_nodes.want(stage, wanted)?;
+        let killed =
+            killed::until_done(stage, &["apply", "--yes", "-f", &control_plane_nodes.file])?;
         stage.say(&format!("{part}: {killed} runs were killed"));
         kills += killed;
-        masters.judge(stage, wanted)?;
+        control_plane_nodes.judge(stage, wanted)?;
     }
     stage.check(
         &format!(
@@ -91,34 +92,34 @@ pub fn broken_off(stage: &mut Stage) -> Result<()> {
         kills >= killed::KILLS_MIN,
     );
     for gone in ["cp-1", "cp-2", "cp-3"] {
-        masters.judge_leaver(stage, gone)?;
+        control_plane_nodes.judge_leaving_node(stage, gone)?;
     }
     load.finish(stage, &parts)?;
-    masters.api.no_join_secrets(stage)?;
-    masters.nothing_to_do(stage)
+    control_plane_nodes.api.no_join_secrets(stage)?;
+    control_plane_nodes.nothing_to_do(stage)
 }
 
 type Parts = Vec<(&'static str, crate::load::Moment)>;
 
 /// A cluster of local hosts whose control-plane nodes change.
-pub struct Masters {
+pub struct ControlPlaneNodes {
     file: String,
     hosts: Bare,
     api: Api,
 }
 
-impl Masters {
+impl ControlPlaneNodes {
     /// Creates a cluster with three control-plane nodes and a worker.
     pub fn begin(stage: &mut Stage, name: &str, subnet: &str) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, 3, 1)?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
-        let masters = Self {
+        let control_plane_nodes = Self {
             hosts: Bare::open(name)?,
             api: Api::of(stage, &file, None)?,
             file,
         };
-        masters.judge(stage, &["cp-1", "cp-2", "cp-3"])?;
-        Ok(masters)
+        control_plane_nodes.judge(stage, &["cp-1", "cp-2", "cp-3"])?;
+        Ok(control_plane_nodes)
     }
 
     pub fn hosts(&self) -> &Bare {
@@ -168,7 +169,7 @@ impl Masters {
         self.want(stage, &there)?;
         stage.succeed(&["replace", leads, "--with", "cp-5", "--yes", "-f", file])?;
         self.judge(stage, &there)?;
-        self.judge_leaver(stage, leads)?;
+        self.judge_leaving_node(stage, leads)?;
         Ok(parts)
     }
 
@@ -187,8 +188,8 @@ impl Masters {
         stage.succeed(&["replace", cut, "--with", "cp-4", "--yes", "-f", file])?;
         self.judge(stage, &there)?;
         parts.push(("it comes back", load.now()));
-        self.hosts.mend()?;
-        stage.tell(SWAP, Happened::Mended);
+        self.hosts.heal()?;
+        stage.tell(SWAP, Happened::Healed);
         stage.wait(
             &format!("{cut} is back, and its etcd has ended"),
             SHOWS_MAX,
@@ -197,7 +198,7 @@ impl Masters {
         self.judge(stage, &there)?;
         stage.succeed(&["repair", "--yes", "-f", file])?;
         self.judge(stage, &there)?;
-        self.judge_leaver(stage, cut)?;
+        self.judge_leaving_node(stage, cut)?;
         Ok(parts)
     }
 
@@ -237,16 +238,16 @@ impl Masters {
         stage.succeed(&["apply", "--yes", "-f", file])?;
         self.judge(stage, &three)?;
         for gone in ["cp-4", "cp-5"] {
-            self.judge_leaver(stage, gone)?;
+            self.judge_leaving_node(stage, gone)?;
             stage.succeed(&["local", "destroy", gone, "--yes", "-f", file])?;
         }
         Ok(parts)
     }
 
     /// Changes the control-plane nodes in the cluster file.
-    pub fn want(&self, stage: &Stage, masters: &[&str]) -> Result<()> {
+    pub fn want(&self, stage: &Stage, control_plane_nodes: &[&str]) -> Result<()> {
         let path = stage.directory.join(&self.file);
-        let hosts: Vec<String> = masters
+        let hosts: Vec<String> = control_plane_nodes
             .iter()
             .map(|name| format!("{{ name: {name} }}"))
             .collect();
@@ -286,9 +287,12 @@ impl Masters {
     }
 
     /// Checks that the cluster has exactly these control-plane nodes, and no remains of others.
-    pub fn judge(&self, stage: &mut Stage, masters: &[&str]) -> Result<()> {
-        let names: BTreeSet<String> = masters.iter().map(|name| (*name).to_owned()).collect();
-        let addresses = masters
+    pub fn judge(&self, stage: &mut Stage, control_plane_nodes: &[&str]) -> Result<()> {
+        let names: BTreeSet<String> = control_plane_nodes
+            .iter()
+            .map(|name| (*name).to_owned())
+            .collect();
+        let addresses = control_plane_nodes
             .iter()
             .map(|host| Ok(self.hosts.address(host)?.to_string()))
             .collect::<Result<BTreeSet<_>>>()?;
@@ -298,18 +302,19 @@ impl Masters {
                 .is_ok_and(|serving| serving == addresses)
         });
         healthy(stage, &self.file, SHOWS_MAX)?;
-        self.api.whole(stage, &self.hosts, masters, &["w-1"])?;
-        let all = members(&self.hosts, masters[0])?;
+        self.api
+            .whole(stage, &self.hosts, control_plane_nodes, &["w-1"])?;
+        let all = members(&self.hosts, control_plane_nodes[0])?;
         stage.check_eq(
             "etcd has no other member, says etcdctl",
             &all.len(),
-            &masters.len(),
+            &control_plane_nodes.len(),
         );
         let nodes = self.api.kubectl(stage, &["get", "nodes", "-o", "name"])?;
         stage.check_eq(
             "there is no other node, says kubectl",
             &nodes.lines().count(),
-            &(masters.len() + 1),
+            &(control_plane_nodes.len() + 1),
         );
         // On a busy machine one health check of the load balancer may be late. So wait until it reports every node as up.
         let mut backends = BTreeSet::new();
@@ -332,13 +337,13 @@ impl Masters {
                 "jsonpath={range .items[*]}{.spec.nodeName}{\"\\n\"}{end}",
             ],
         )?;
-        let strangers: Vec<&str> = unbound
+        let unexpected: Vec<&str> = unbound
             .lines()
             .filter(|node| !node.is_empty() && *node != "w-1" && !names.contains(*node))
             .collect();
         stage.check_eq(
             "no pod is bound to a node that is gone",
-            &strangers,
+            &unexpected,
             &Vec::new(),
         );
         Ok(())
@@ -359,13 +364,13 @@ impl Masters {
     }
 
     /// Checks that the host is off, and that nothing of the cluster is left on it.
-    fn judge_leaver(&self, stage: &mut Stage, host: &str) -> Result<()> {
+    fn judge_leaving_node(&self, stage: &mut Stage, host: &str) -> Result<()> {
         stage.check(
             &format!("{host} has left: its machine is off"),
             !self.hosts.holds(host, "true"),
         );
         self.hosts.power_on(host)?;
-        leaver::judge(stage, &self.hosts, host);
+        leaving_node::judge(stage, &self.hosts, host);
         self.hosts.power_off(host)
     }
 
@@ -441,10 +446,10 @@ fn log(stage: &Stage, name: &str) -> std::path::PathBuf {
     stage.directory.join(format!("apply-{name}.log"))
 }
 
-fn swap<'a>(masters: &mut [&'a str], old: &str, new: &'a str) {
-    for master in masters.iter_mut() {
-        if *master == old {
-            *master = new;
+fn swap<'a>(control_plane_nodes: &mut [&'a str], old: &str, new: &'a str) {
+    for control_plane_node in control_plane_nodes.iter_mut() {
+        if *control_plane_node == old {
+            *control_plane_node = new;
         }
     }
 }

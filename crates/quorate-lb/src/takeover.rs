@@ -23,7 +23,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
 use crate::balancer::Balancer;
-use crate::pool::Standing;
+use crate::pool::SavedBackend;
 use crate::socket;
 use crate::worker::{AdoptedFlow, Command, Frozen, FrozenConnection, FrozenFlow, Pipe};
 
@@ -39,7 +39,7 @@ const FREEZE_MAX: Duration = Duration::from_secs(5);
 
 /// Why the connections could not be passed to a new process image.
 #[derive(Debug, thiserror::Error)]
-pub enum HandoverError {
+pub enum TakeoverError {
     /// The program does not exist or is not executable.
     #[error("cannot run `{}`", path.display())]
     Program {
@@ -69,7 +69,8 @@ struct Letter {
     listen: SocketAddr,
     listeners: Vec<RawFd>,
     connections: Vec<FrozenConnection>,
-    standings: Vec<Standing>,
+    #[serde(rename = "standings")]
+    saved_backends: Vec<SavedBackend>,
 }
 
 /// A connection of the previous process image.
@@ -87,7 +88,7 @@ pub(crate) struct Inherited {
     listen: Option<SocketAddr>,
     listeners: std::sync::Mutex<Vec<OwnedFd>>,
     pub connections: Vec<InheritedConnection>,
-    pub standings: Vec<Standing>,
+    pub saved_backends: Vec<SavedBackend>,
 }
 
 impl Inherited {
@@ -103,7 +104,7 @@ impl Inherited {
     }
 
     /// Reads the state that the environment variable refers to. Empty at a normal start.
-    pub(crate) fn take() -> Result<Inherited, HandoverError> {
+    pub(crate) fn take() -> Result<Inherited, TakeoverError> {
         let Some(number) = std::env::var(VARIABLE)
             .ok()
             .and_then(|text| text.parse::<RawFd>().ok())
@@ -120,12 +121,12 @@ impl Inherited {
             return Ok(Inherited::default());
         }
         let mut text = String::new();
-        let mut memory = File::from(take_descriptor(number).map_err(HandoverError::Read)?);
-        memory.rewind().map_err(HandoverError::Read)?;
+        let mut memory = File::from(take_descriptor(number).map_err(TakeoverError::Read)?);
+        memory.rewind().map_err(TakeoverError::Read)?;
         memory
             .read_to_string(&mut text)
-            .map_err(HandoverError::Read)?;
-        Inherited::read(&text).map_err(HandoverError::Read)
+            .map_err(TakeoverError::Read)?;
+        Inherited::read(&text).map_err(TakeoverError::Read)
     }
 
     fn read(text: &str) -> io::Result<Inherited> {
@@ -171,7 +172,7 @@ impl Inherited {
             listen: Some(letter.listen),
             listeners: std::sync::Mutex::new(listeners),
             connections,
-            standings: letter.standings,
+            saved_backends: letter.saved_backends,
         })
     }
 }
@@ -207,7 +208,7 @@ impl Letter {
 
 /// Replaces this process with the program that is now at its path, with the same arguments. Listening sockets and connections are kept, counters
 /// restart at zero. Returns only on failure, and then the load balancer continues as before.
-pub(crate) fn replace(balancer: &Balancer) -> Result<Infallible, HandoverError> {
+pub(crate) fn replace(balancer: &Balancer) -> Result<Infallible, TakeoverError> {
     let program = own_program()?;
     let mut resumes = Vec::new();
     let outcome = hold(balancer, &mut resumes).and_then(|frozen| exec(balancer, &program, frozen));
@@ -217,8 +218,8 @@ pub(crate) fn replace(balancer: &Balancer) -> Result<Infallible, HandoverError> 
 }
 
 /// The path from which this process was started, whatever program is there now.
-pub(crate) fn own_program() -> Result<PathBuf, HandoverError> {
-    let wrong = |path: &Path, err| HandoverError::Program {
+pub(crate) fn own_program() -> Result<PathBuf, TakeoverError> {
+    let wrong = |path: &Path, err| TakeoverError::Program {
         path: path.to_owned(),
         err,
     };
@@ -240,7 +241,7 @@ pub(crate) fn own_program() -> Result<PathBuf, HandoverError> {
 fn hold(
     balancer: &Balancer,
     resumes: &mut Vec<mpsc::Sender<()>>,
-) -> Result<Vec<Frozen>, HandoverError> {
+) -> Result<Vec<Frozen>, TakeoverError> {
     let (reply, replies) = mpsc::channel();
     for mailbox in balancer.mailboxes() {
         let (resume, resumed) = mpsc::channel();
@@ -254,8 +255,8 @@ fn hold(
     for _ in balancer.mailboxes() {
         let one = replies
             .recv_timeout(FREEZE_MAX)
-            .map_err(|err| HandoverError::Freeze(io::Error::new(io::ErrorKind::TimedOut, err)))?;
-        frozen.push(one.map_err(HandoverError::Freeze)?);
+            .map_err(|err| TakeoverError::Freeze(io::Error::new(io::ErrorKind::TimedOut, err)))?;
+        frozen.push(one.map_err(TakeoverError::Freeze)?);
     }
     Ok(frozen)
 }
@@ -264,24 +265,24 @@ fn exec(
     balancer: &Balancer,
     program: &Path,
     frozen: Vec<Frozen>,
-) -> Result<Infallible, HandoverError> {
+) -> Result<Infallible, TakeoverError> {
     let mut letter = Letter {
         format: FORMAT,
         listen: balancer.config().listen,
         listeners: Vec::new(),
         connections: Vec::new(),
-        standings: balancer.standings(),
+        saved_backends: balancer.saved_backends(),
     };
     for one in frozen {
         letter.listeners.extend(one.listeners);
         letter.connections.extend(one.connections);
     }
-    letter.check_unique().map_err(HandoverError::Write)?;
+    letter.check_unique().map_err(TakeoverError::Write)?;
     let text = serde_json::to_vec(&letter).expect("numbers and addresses are plain data");
     let memory = memfd_create(MEMORY_NAME, MFdFlags::MFD_CLOEXEC)
-        .map_err(|err| HandoverError::Write(err.into()))?;
+        .map_err(|err| TakeoverError::Write(err.into()))?;
     let mut memory = File::from(memory);
-    memory.write_all(&text).map_err(HandoverError::Write)?;
+    memory.write_all(&text).map_err(TakeoverError::Write)?;
 
     let mut passed = letter.descriptors();
     passed.push(memory.as_raw_fd());
@@ -305,7 +306,7 @@ fn exec(
     let err = match outcome {
         Ok(err) | Err(err) => err,
     };
-    Err(HandoverError::Program {
+    Err(TakeoverError::Program {
         path: program.to_owned(),
         err,
     })

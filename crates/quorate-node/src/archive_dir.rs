@@ -1,5 +1,5 @@
 //! Archives files instead of deleting them. Each action has its own folder, which only root can read and which Quorate never empties. Start at
-//! [`Aside::open`].
+//! [`ArchiveDir::open`].
 //!
 //! Everything is renamed within its file system, so it is always in exactly one place and nothing is copied. Files that are not on the file system of
 //! Quorate's state, and the content of mount points, stay on their own file system, in a folder with a dot before its name.
@@ -23,13 +23,13 @@ const FOLDER: &str = "aside";
 const ELSEWHERE: &str = ".quorate-aside";
 
 /// The folder for everything that one action archives. It is created with the first file.
-pub(crate) struct Aside<'a> {
+pub(crate) struct ArchiveDir<'a> {
     paths: &'a Paths,
     /// The UTC time at which the action started. It is the name of the folder.
     name: String,
 }
 
-impl<'a> Aside<'a> {
+impl<'a> ArchiveDir<'a> {
     /// An archive whose name is the current time.
     pub(crate) fn new(paths: &'a Paths) -> Self {
         Self::open(paths, utc::stamp(utc::now()))
@@ -150,15 +150,15 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn what_is_moved_aside_is_whole_and_roots_alone() {
+    fn what_is_archived_is_whole_and_roots_alone() {
         let machine = testing::machine();
         machine.write("/etc/kubernetes/pki/ca.key", "key");
         machine.write("/etc/kubernetes/admin.conf", "conf");
-        let aside = Aside::open(&machine.paths, "2024-02-29-23-59-59".into());
-        assert_eq!(aside.take("/etc/nothing").unwrap(), None);
+        let archive_dir = ArchiveDir::open(&machine.paths, "2024-02-29-23-59-59".into());
+        assert_eq!(archive_dir.take("/etc/nothing").unwrap(), None);
         assert!(!machine.paths.state("aside").exists(), "nothing to keep");
 
-        let place = aside.take("/etc/kubernetes").unwrap().unwrap();
+        let place = archive_dir.take("/etc/kubernetes").unwrap().unwrap();
         let inside = "/var/lib/quorate/aside/2024-02-29-23-59-59/etc/kubernetes";
         assert_eq!(place, machine.paths.at(inside));
         assert!(!machine.paths.at("/etc/kubernetes").exists());
@@ -168,17 +168,20 @@ mod tests {
             meta.permissions().mode() & 0o777
         };
         assert_eq!(mode("/var/lib/quorate/aside"), 0o700);
-        assert_eq!(aside.take("/etc/kubernetes").unwrap(), None, "once");
+        assert_eq!(archive_dir.take("/etc/kubernetes").unwrap(), None, "once");
     }
 
     /// The action is interrupted, another program creates the file again, and the action is repeated.
     #[test]
-    fn nothing_that_is_aside_is_overwritten() {
+    fn nothing_archived_is_overwritten() {
         let machine = testing::machine();
-        let aside = Aside::open(&machine.paths, "t".into());
+        let archive_dir = ArchiveDir::open(&machine.paths, "t".into());
         for n in ["1", "2", "3"] {
             machine.write("/etc/kubernetes/admin.conf", n);
-            aside.take("/etc/kubernetes/admin.conf").unwrap().unwrap();
+            archive_dir
+                .take("/etc/kubernetes/admin.conf")
+                .unwrap()
+                .unwrap();
         }
         let folder = "/var/lib/quorate/aside/t/etc/kubernetes";
         for (name, text) in [("", "1"), (".2", "2"), (".3", "3")] {
@@ -193,12 +196,12 @@ mod tests {
             machine.write(&format!("/var/lib/etcd/{path}"), path);
         }
         let data = machine.paths.at("/var/lib/etcd");
-        let aside = Aside::open(&machine.paths, "t".into());
-        let place = aside.take_from_mount(&data).unwrap().unwrap();
+        let archive_dir = ArchiveDir::open(&machine.paths, "t".into());
+        let place = archive_dir.take_from_mount(&data).unwrap().unwrap();
         assert_eq!(place, data.join(".quorate-aside/t"));
         assert!(place.join("member/wal/0.wal").exists());
         assert!(data.join("lost+found/x").exists());
         assert!(!data.join("member").exists());
-        assert_eq!(aside.take_from_mount(&data).unwrap(), None);
+        assert_eq!(archive_dir.take_from_mount(&data).unwrap(), None);
     }
 }
