@@ -82,6 +82,16 @@ pub fn full_disks(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     healthy(stage, file, Duration::from_secs(60))
 }
 
+/// A node whose runtime is not containerd has no `ctr`, or one that does not know its images.
+pub fn without_ctr(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    let ctr = hosts.run("cp-1", "command -v ctr")?;
+    let ctr = ctr.trim();
+    hosts.run("cp-1", &format!("mv {ctr} {ctr}.hidden; ! command -v ctr"))?;
+    stage.succeed(&["backup", "create", "--node", "cp-1", "-f", file])?;
+    hosts.run("cp-1", &format!("mv {ctr}.hidden {ctr}"))?;
+    Ok(())
+}
+
 /// Extracts a backup into the folder `opened` with Debian's age, zstd and tar, as the reference shows. age and zstd stay in `usr/bin`.
 pub fn open_with_stock_tools(stage: &mut Stage, backup: &str) -> Result<()> {
     let script = format!(

@@ -117,6 +117,7 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     };
     pages::run(stage, "disaster", &reading)?;
     backups::open_with_stock_tools(stage, &first)?;
+    backups::without_ctr(stage, hosts, file)?;
     backups::monitored(stage, file)?;
     backups::full_disks(stage, hosts, file)?;
 

@@ -5,6 +5,7 @@ mod describe;
 pub(crate) mod files;
 pub(crate) mod metrics;
 pub(crate) mod programs;
+mod running;
 pub(crate) mod scheduled;
 pub(crate) mod secrets;
 pub(crate) mod snapshot;

@@ -10,6 +10,7 @@ use std::{
 use quorate_etcd::Client;
 use tokio::time::{Instant, sleep};
 
+use super::running;
 use crate::{
     clients,
     command::{self, Command, Tools},
@@ -23,6 +24,8 @@ use crate::{
 
 /// Time limit for reading a whole database: 8 GiB on a slow disk.
 pub(super) const DATABASE_WITHIN: Duration = Duration::from_secs(1800);
+
+const NAMES: [&str; 2] = ["etcd", "etcdutl"];
 
 /// The programs of one etcd image.
 pub(crate) struct EtcdPrograms<'a> {
@@ -39,8 +42,24 @@ impl<'a> EtcdPrograms<'a> {
         image: &str,
         folder: &Path,
     ) -> Result<Self, ActionError> {
-        copy_programs(paths, tools, image, &["etcd", "etcdutl"], folder).await?;
+        copy_programs(paths, tools, image, &NAMES, folder).await?;
         Ok(Self::in_folder(paths, tools, folder))
+    }
+
+    /// Like [`Self::of_image`]. If containerd lacks the image, as on a node with another runtime, they come from the member that runs on `database`.
+    pub(super) async fn of_member(
+        paths: &'a Paths,
+        tools: &'a Tools,
+        image: &str,
+        database: &Path,
+        folder: &Path,
+    ) -> Result<Self, ActionError> {
+        match Self::of_image(paths, tools, image, folder).await {
+            Err(_) if running::copy_programs(paths, database, &NAMES, folder)? => {
+                Ok(Self::in_folder(paths, tools, folder))
+            }
+            result => result,
+        }
     }
 
     /// Uses the programs in a folder.

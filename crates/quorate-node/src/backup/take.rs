@@ -101,11 +101,12 @@ impl Taken {
         })?;
         let data = paths.at(etcd.flag("data-dir").unwrap_or(facts::ETCD_DATA));
         let database = data.join("member/snap/db");
-        let database = fs::metadata(&database).map_err(FileError::new("look at", &database))?;
+        let about = fs::metadata(&database).map_err(FileError::new("look at", &database))?;
         // The snapshot, and the data of the temporary etcd.
-        snapshot::has_room_for(&folder.path, 2 * database.len())?;
+        snapshot::has_room_for(&folder.path, 2 * about.len())?;
         let tools = Tools::default();
-        let programs = EtcdPrograms::of_image(paths, &tools, &etcd.image, &folder.path).await?;
+        let programs =
+            EtcdPrograms::of_member(paths, &tools, &etcd.image, &database, &folder.path).await?;
         let (path, scratch) = (
             folder.path.join(archive::SNAPSHOT),
             folder.path.join("data"),

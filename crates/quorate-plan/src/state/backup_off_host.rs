@@ -23,8 +23,8 @@ impl EndState for BackupOffHost {
 
     fn profile(&self) -> Profile<'_> {
         Profile {
-            // Enough for 8 GB at 3 MB/s, rounded up.
-            limit_s: 3600,
+            // Two hours to take and verify it, and one for 8 GB at 3 MB/s.
+            limit_s: 3 * 3600,
             change: Needed::None,
             host: Some(&self.node),
             interruption: Interruption::None,
