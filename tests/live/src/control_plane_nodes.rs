@@ -390,8 +390,8 @@ impl ControlPlaneNodes {
             &format!("of two operators at once one succeeds and one is refused (seen {codes:?})"),
             codes == [Some(0), Some(3)],
         );
-        // `fenced` is returned if both request the lock at the same moment.
-        let told = ["operation-in-force", "fenced"]
+        // `lock-lost` is returned if both request the lock at the same moment.
+        let told = ["operation-in-progress", "lock-lost"]
             .iter()
             .any(|code| said.iter().any(|text| text.contains(code)));
         stage.check("the refused one is told by whom", told);

@@ -60,7 +60,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "a worker that is away is refused by name",
         &(
             refused.status.code(),
-            words.contains("worker-away") && words.contains(AWAY),
+            words.contains("worker-unreachable") && words.contains(AWAY),
         ),
         &(Some(3), true),
     );
@@ -156,7 +156,7 @@ fn taken_over(
         "a second operator is refused while the first is there",
         &(
             refused.status.code(),
-            words.contains("operation-in-force") || words.contains("fenced"),
+            words.contains("operation-in-progress") || words.contains("lock-lost"),
         ),
         &(Some(3), true),
     );

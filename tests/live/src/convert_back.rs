@@ -105,7 +105,10 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         &past.status.code(),
         &Some(3),
     );
-    stage.check("and it is said why", said(&past).contains("past-return"));
+    stage.check(
+        "and it is said why",
+        said(&past).contains("cannot-roll-back"),
+    );
     stage.check_eq(
         "nobody left etcd, says etcdctl",
         &members(hosts, FIRST_NODE)?.len(),

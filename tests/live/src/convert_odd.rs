@@ -281,7 +281,7 @@ fn like_the_control_plane_node_first(
     file: &str,
 ) -> Result<()> {
     let hosts = &foreign.hosts;
-    let words = refused(stage, file, &["joiner-differs"])?;
+    let words = refused(stage, file, &["joining-node-differs"])?;
     for name in FILES.into_iter().chain(["--profiling"]) {
         stage.check(
             &format!("{name} is named, which the joiners would not have"),
