@@ -131,7 +131,13 @@ fn fits(intent: &Intent, seen: &Observation, backup: &BackupDescription) -> Resu
         &backup.kubeadm.kubernetes,
         &spec.kubernetes,
     )?;
-    if !backup.precedes_conversion_to(spec) {
+    if backup.precedes_conversion_to(spec) {
+        // Only the original host has the record with which `convert` continues on several nodes.
+        if spec.control_plane.len() > 1 && !has_original_host(intent, seen, backup)? {
+            let own = "several control-plane nodes, none of them on that host";
+            same("before a conversion", "one original host", own)?;
+        }
+    } else {
         same(
             "endpoint",
             &backup.kubeadm.endpoint,
@@ -163,6 +169,20 @@ fn fits(intent: &Intent, seen: &Observation, backup: &BackupDescription) -> Resu
         }
     }
     Ok(())
+}
+
+/// Whether the node that took this backup still runs the components that another tool installed, and so was not reinstalled.
+fn has_original_host(
+    intent: &Intent,
+    seen: &Observation,
+    backup: &BackupDescription,
+) -> Result<bool, Refusal> {
+    let node = &backup.summary.node;
+    if !intent.spec.control_plane.contains_key(node) {
+        return Ok(false);
+    }
+    let facts = seen.host(node)?;
+    Ok(facts.components.get()?.is_none() && facts.kubeconfigs.get()?.contains_key("kubelet.conf"))
 }
 
 struct Restoration<'a> {

@@ -235,7 +235,10 @@ async fn backups_of_other_clusters_and_versions_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backup_from_before_a_conversion_needs_the_original_address() {
-    let cluster = Cluster::default();
+    let cluster = Cluster {
+        control_plane_nodes: 1,
+        ..Cluster::default()
+    };
     let (world, mut backup) = backed_up(cluster).await;
     let own = *backup.addresses.first().unwrap();
     let gone = "192.0.2.1".parse().unwrap();
@@ -252,6 +255,19 @@ async fn a_backup_from_before_a_conversion_needs_the_original_address() {
         let mismatch = matches!(refused[..], [Refusal::BackupMismatch { .. }]);
         assert_eq!((refused.is_empty(), mismatch), (fits, !fits), "{refused:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn several_nodes_need_the_original_host_for_a_backup_from_before_a_conversion() {
+    let cluster = Cluster::default();
+    let (world, mut backup) = backed_up(cluster).await;
+    backup.kubeadm.endpoint = String::new();
+    let (intent, _) = restoring(&world, cluster.intent(), &backup);
+    let refused = plan(&intent, &world.observe(&intent)).refused;
+    assert!(
+        matches!(&refused[..], [Refusal::BackupMismatch { what, .. }] if what == "before a conversion"),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
