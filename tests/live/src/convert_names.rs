@@ -69,7 +69,15 @@ fn from_its_backup(stage: &mut Stage, api: &Api, file: &str) -> Result<()> {
         };
         Ok([has("kubeadm-config")?, has("kube-proxy")?])
     };
-    let restored = stage.succeed(&["restore", &backup, "--yes", "-f", file])?;
+    let restored = stage.quorate(&["restore", &backup, "--yes", "-f", file])?;
+    stage.check_eq(
+        "the restored cluster is degraded: as originally, one node runs all of its DNS",
+        &(
+            restored.status.code(),
+            said(&restored).contains("all pods of cluster DNS run on"),
+        ),
+        &(Some(10), true),
+    );
     stage.check(
         "the restore names the next command",
         said(&restored).contains("run `quorate convert` after the restore"),
