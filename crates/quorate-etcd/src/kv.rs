@@ -136,6 +136,7 @@ impl Client {
                 wire::PutRequest {
                     key: key.to_vec(),
                     value: value.to_vec(),
+                    lease: 0,
                 },
                 within,
             )

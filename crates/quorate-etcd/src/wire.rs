@@ -62,9 +62,68 @@ pub(crate) struct PutRequest {
     pub key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     pub value: Vec<u8>,
+    #[prost(int64, tag = "3")]
+    pub lease: i64,
 }
 
-/// A response of which only the header is read: put, member update, move leader, defragment.
+/// The [`Compare::target`] for a key's `mod_revision`.
+pub(crate) const COMPARE_MOD_REVISION: i32 = 2;
+
+/// A test for equality, which is the default of the field `result`.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Compare {
+    #[prost(int32, tag = "2")]
+    pub target: i32,
+    #[prost(bytes = "vec", tag = "3")]
+    pub key: Vec<u8>,
+    /// Part of a `oneof`, so 0 is sent too.
+    #[prost(int64, optional, tag = "6")]
+    pub mod_revision: Option<i64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    pub put: Option<PutRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TxnRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub compare: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    pub success: Vec<RequestOp>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TxnResponse {
+    #[prost(bool, tag = "2")]
+    pub succeeded: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaseGrantRequest {
+    #[prost(int64, tag = "1")]
+    pub ttl: i64,
+}
+
+/// A request with only a lease ID: keep alive, revoke.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaseIdRequest {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+}
+
+/// A lease after the call: grant, keep alive.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaseResponse {
+    #[prost(int64, tag = "2")]
+    pub id: i64,
+    #[prost(int64, tag = "3")]
+    pub ttl: i64,
+}
+
+/// A response of which only the header is read: put, member update, move leader, defragment, revoke.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HeaderOnly {
     #[prost(message, optional, tag = "1")]
