@@ -26,6 +26,10 @@ mod give;
 mod hosts_file;
 mod interfaces;
 mod kubeadm;
+#[cfg(test)]
+#[path = "../../quorate-etcd/tests/real/lab.rs"]
+#[allow(dead_code, reason = "other tests use the rest of it")]
+mod lab;
 mod mounts;
 mod off_host;
 mod old_address;

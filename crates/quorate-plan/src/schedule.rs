@@ -83,7 +83,7 @@ impl ScheduledBackups {
 
     /// Why these backups cannot be relied on, by the host's clock.
     pub fn fault(&self, clock_ms: u64) -> Option<String> {
-        // The timer's delay, and the time of the backup itself.
+        // The timer's delay or the wait for the turn, and the time of the backup itself.
         const GRACE_HOURS: u64 = 2;
         if let Some(failure) = &self.failure {
             return Some(format!("the last backup failed ({failure})"));

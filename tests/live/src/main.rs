@@ -204,7 +204,7 @@ const CASES: &[Case] = &[
         full: false,
         budget_s: 270,
         kubernetes: None,
-        about: "a backup under load, its restore, and a recovery after two of three control-plane nodes are lost",
+        about: "a backup under load, its restore, a recovery after two of three control-plane nodes are lost, and scheduled backups in turn",
         run: restore::run,
     },
     Case {

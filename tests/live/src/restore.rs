@@ -74,6 +74,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         exists(stage, "before-the-loss")?,
     );
     cluster.judge(stage, &nodes)?;
+    // The model does not know a restored cluster.
+    stage.tell("live-restore", Happened::ByHand);
+    backups::take_turns(stage, hosts, file, &nodes)?;
     backups::no_secret_outside(stage, hosts, &nodes, CANARY)
 }
 

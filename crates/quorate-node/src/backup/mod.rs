@@ -1,5 +1,6 @@
 //! Backups on a control-plane node. [`take`] makes a verified one, [`transfer`] exchanges archives with the operator's machine, and [`scheduled`]
-//! keeps them on the node. [`trial`] tests a stored one. None of this changes the cluster, so it needs no operation lock.
+//! keeps them on the node, one node at a time ([`turn`]). [`trial`] tests a stored one. None of this changes Kubernetes' objects or etcd's members, so it
+//! needs no operation lock.
 
 mod describe;
 pub(crate) mod files;
@@ -12,3 +13,4 @@ pub(crate) mod snapshot;
 pub(crate) mod take;
 pub(crate) mod transfer;
 pub(crate) mod trial;
+mod turn;

@@ -7,11 +7,16 @@ use quorate_backup::{
     bucket::Bucket,
     store::{Record, Store},
 };
-use quorate_plan::{ClusterName, observation::HostMark, schedule::BackupSchedule};
+use quorate_plan::{
+    ClusterName,
+    observation::HostMark,
+    schedule::{BackupSchedule, ScheduledBackups},
+};
 
 use super::{
     programs::wait_for_quorum,
-    take::{Origin, Taken},
+    take::{Origin, QUORUM_WITHIN, Taken},
+    turn::{self, Turn},
 };
 use crate::{
     clients,
@@ -29,19 +34,15 @@ pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {
     }
 }
 
-/// Takes a backup, keeps it on this node, deletes expired ones, uploads it, and records the result for `quorate status`.
+/// Takes a backup in this node's turn, keeps it, deletes expired ones, uploads it, and records the result for `quorate status`.
 ///
 /// # Errors
-/// If the backup failed.
+/// If the backup failed, or was taken without a quorum.
 pub async fn run_scheduled(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
-    let (Some(mark), Some(own)) = (facts::mark(paths)?, backups::look(paths)?) else {
-        return Err(ActionError::unexpected(
-            "a backup schedule on this host",
-            "none",
-            "run `quorate backup schedule`",
-        ));
-    };
-    let result = Box::pin(keep(paths, &mark, &own.schedule, say)).await;
+    let result = Box::pin(run(paths, say)).await;
+    if matches!(backups::look(paths), Ok(None)) {
+        return result;
+    }
     let failure = paths.state(backups::FAILURE);
     let recorded = match &result {
         Ok(()) => durable::remove(&failure),
@@ -60,19 +61,92 @@ pub async fn run_scheduled(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), Acti
     result.and(recorded.map_err(Into::into))
 }
 
+fn schedule(paths: &Paths) -> Result<(HostMark, Box<ScheduledBackups>), ActionError> {
+    facts::mark(paths)?
+        .zip(backups::look(paths)?)
+        .ok_or_else(|| {
+            ActionError::unexpected(
+                "a backup schedule on this host",
+                "none",
+                "run `quorate backup schedule`",
+            )
+        })
+}
+
+async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
+    let (mark, _) = schedule(paths)?;
+    let etcd = clients::etcd(paths, clients::LOCAL_ETCD)?;
+    // A backup that was missed runs at boot, when etcd may not serve yet.
+    let _checked_again_below = wait_for_quorum(&etcd, Duration::from_secs(300)).await;
+    let turn = Turn::take(&etcd, &mark.node, turn::LIMITS, say).await;
+    if let Err(why) = &turn {
+        say(&format!(
+            "continuing without the turn: {}",
+            shown::chain(why)
+        ));
+    }
+    let in_turn = async {
+        let origin = match wait_for_quorum(&etcd, QUORUM_WITHIN).await {
+            Ok(()) => Origin::Member,
+            Err(_) => Origin::IsolatedMember,
+        };
+        // The schedule may have changed during the wait.
+        let (mark, own) = schedule(paths)?;
+        if origin == Origin::IsolatedMember {
+            let status = etcd.status(QUORUM_WITHIN).await;
+            let status = status.map_err(ActionError::etcd("its status"))?;
+            // Copies of unchanged data would displace all earlier backups during a long outage.
+            let revision = status.revision.unsigned_abs();
+            if own
+                .stored
+                .first()
+                .is_some_and(|one| one.revision == revision)
+            {
+                return Err(no_quorum(revision));
+            }
+        }
+        let saved = Box::pin(keep(paths, &mark, &own.schedule, origin, say)).await?;
+        Ok((saved, own.schedule.s3, origin))
+    };
+    let kept = in_turn.await;
+    // A slow bucket must not hold up the other nodes.
+    if let Ok(turn) = turn {
+        turn.release(say).await;
+    }
+    let (saved, s3, origin) = kept?;
+    if let Some(url) = &s3 {
+        let upload = async {
+            let bucket = Bucket::open(url, &mark.cluster).await?;
+            let archive = store(paths, &mark.cluster).path(&saved.summary);
+            bucket.upload(&archive, &saved, &mut drop).await
+        };
+        Box::pin(upload).await.map_err(ActionError::Upload)?;
+        say(&format!("uploaded it to {url}"));
+    }
+    match origin {
+        Origin::IsolatedMember => Err(no_quorum(saved.summary.revision)),
+        Origin::Member | Origin::DataDirectory => Ok(()),
+    }
+}
+
+/// The other members may have continued without this one, so its backup does not count as a success.
+fn no_quorum(revision: u64) -> ActionError {
+    ActionError::unexpected(
+        "a quorum of etcd",
+        "none",
+        format!("this node's data is saved up to revision {revision}, and may lack later writes"),
+    )
+}
+
+/// Takes a backup, stores it on this node, and deletes expired ones.
 async fn keep(
     paths: &Paths,
     mark: &HostMark,
     schedule: &BackupSchedule,
+    origin: Origin,
     say: &dyn Fn(&str),
-) -> Result<(), ActionError> {
-    // A backup that was missed runs at boot, when etcd may not serve yet.
-    wait_for_quorum(
-        &clients::etcd(paths, clients::LOCAL_ETCD)?,
-        Duration::from_secs(300),
-    )
-    .await?;
-    let taken = Taken::new(paths, &mark.cluster, &mark.node, Origin::Member, say).await?;
+) -> Result<Record, ActionError> {
+    let taken = Taken::new(paths, &mark.cluster, &mark.node, origin, say).await?;
     let store = store(paths, &mark.cluster);
     let failed = |doing| FileError::new(doing, &store.folder);
     durable::private_folder(&store.folder)?;
@@ -103,22 +177,10 @@ async fn keep(
     let written = write();
     durable::remove(&partial)?;
     let saved = written?;
-    // The plaintext snapshot is not needed during a long upload.
-    drop(taken);
     for record in store.expired(schedule.keep).map_err(failed("read"))? {
         store
             .delete(&record)
             .map_err(failed("delete a backup in"))?;
     }
-    let Some(url) = &schedule.s3 else {
-        return Ok(());
-    };
-    let upload = async {
-        let bucket = Bucket::open(url, &mark.cluster).await?;
-        let archive = store.path(&saved.summary);
-        bucket.upload(&archive, &saved, &mut drop).await
-    };
-    Box::pin(upload).await.map_err(ActionError::Upload)?;
-    say(&format!("uploaded it to {url}"));
-    Ok(())
+    Ok(saved)
 }

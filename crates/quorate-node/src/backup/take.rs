@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::Write,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -33,13 +34,15 @@ use crate::{
     removal, utc,
 };
 
-const QUORUM_WITHIN: Duration = Duration::from_secs(15);
+pub(super) const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 
 /// Where a snapshot comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// The running member, which must reach a quorum.
     Member,
+    /// The running member, which reaches no quorum. The others may have one, and newer data.
+    IsolatedMember,
     /// A copy of the member's data directory. Without a quorum, etcd does not change its data.
     DataDirectory,
 }
@@ -114,12 +117,20 @@ impl Taken {
 
         // The API server compacts etcd every five minutes. Hashes from before and after that differ, and a second snapshot avoids it.
         for _ in 0..2 {
-            let created_s = utc::now();
+            let created_s = match origin {
+                // Its data is as old as its last write. With a later time, it would pass for the newest backup of the cluster.
+                Origin::IsolatedMember => modified_s(&about).min(utc::now()),
+                Origin::Member | Origin::DataDirectory => utc::now(),
+            };
             removal::remove_folder(&scratch)?;
             let (hash, snapshot) = match origin {
-                Origin::Member => {
+                Origin::Member | Origin::IsolatedMember => {
                     say("taking a snapshot");
-                    hash_and_save(&clients::etcd(paths, clients::LOCAL_ETCD)?, &path).await?
+                    let member = clients::etcd(paths, clients::LOCAL_ETCD)?;
+                    if origin == Origin::Member {
+                        wait_for_quorum(&member, QUORUM_WITHIN).await?;
+                    }
+                    hash_and_save(&member, &path).await?
                 }
                 Origin::DataDirectory => {
                     say("taking a snapshot of a copy of etcd's data");
@@ -145,7 +156,7 @@ impl Taken {
                 }
                 let secrets = secrets::check(etcd, etcd_prefix(manifests), files.values()).await?;
                 // A recovery saves whatever is left.
-                if origin == Origin::Member {
+                if origin != Origin::DataDirectory {
                     secrets.require_readable(
                         "put the configuration that the API server was started with into /etc/kubernetes on this node",
                     )?;
@@ -216,8 +227,16 @@ async fn observe(paths: &Paths, cluster: &ClusterName) -> Result<HostReport, Act
     Ok(report)
 }
 
-async fn hash_and_save(etcd: &Client, path: &Path) -> Result<(HashKv, Snapshot), ActionError> {
-    wait_for_quorum(etcd, QUORUM_WITHIN).await?;
+/// When a file was last written, in seconds since 1970.
+fn modified_s(about: &fs::Metadata) -> u64 {
+    about.mtime().try_into().unwrap_or_default()
+}
+
+/// Reads what the member has. That needs no quorum.
+pub(super) async fn hash_and_save(
+    etcd: &Client,
+    path: &Path,
+) -> Result<(HashKv, Snapshot), ActionError> {
     let hash = etcd.hash_kv(0, DATABASE_WITHIN).await;
     let hash = hash.map_err(ActionError::etcd("hashing its keys"))?;
     Ok((hash, snapshot::save(etcd, path).await?))

@@ -20,16 +20,16 @@ impl Act for state::BackupsScheduled {
         let (paths, binary) = (work.paths, &self.binary);
         load_balancer::check(&paths.binaries().join(format!("quorate-{binary}")), binary)?;
         let head = "# Written by Quorate; changes are overwritten.\n[Unit]\nDescription=Verified backup of the Kubernetes control plane\n";
-        // `User` sets HOME, where AWS's profiles are.
+        // `User` sets HOME, where AWS's profiles are. The time limit is an hour for the turn, and two for the backup.
         let service = format!(
             "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\nUser=root\n\
-             ExecStart=/var/lib/quorate/bin/quorate-{binary} node scheduled-backup\nTimeoutStartSec=2h\nNice=10\nLimitCORE=0\n"
+             ExecStart=/var/lib/quorate/bin/quorate-{binary} node scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
         );
         let hours = match schedule.every_hours {
             24 => "00".to_owned(),
             every => format!("00/{every}"),
         };
-        // Each host has its own fixed delay, so that the members rarely read their disks at the same time.
+        // Each host has its own fixed delay, so that the backups are spread out and rarely wait for their turn.
         let timer = format!(
             "{head}\n[Timer]\nOnCalendar=*-*-* {hours}:00:00 UTC\nRandomizedDelaySec=50min\nFixedRandomDelay=true\nPersistent=true\n\n\
              [Install]\nWantedBy=timers.target\n"
@@ -48,7 +48,8 @@ impl Act for state::BackupsScheduled {
         )?;
         work.systemctl(&["daemon-reload"]).await?;
         work.systemctl(&["enable", "--now", TIMER]).await?;
-        work.progress.say("taking a backup");
+        work.progress
+            .say("taking a backup, when no other node takes one");
         let started = work
             .tools
             .run(Command::new("systemctl", work.patience).args(["start", SERVICE]))

@@ -1,10 +1,6 @@
 //! Tests the changes to etcd's membership and leadership with real etcd processes. If etcd 3.6 is not installed, the tests print that and are
 //! skipped, except in CI. See `lab::etcd_binary`.
 
-#[path = "../../../quorate-etcd/tests/real/lab.rs"]
-#[allow(dead_code, reason = "other tests use the rest of it")]
-mod lab;
-
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
@@ -16,9 +12,9 @@ use super::{Work, first_start, leader_moved, member_removed};
 use crate::{
     error::ActionError,
     facts,
+    lab::{Lab, SOON, eventually},
     testing::{self, Machine},
 };
-use lab::{Lab, SOON, eventually};
 
 /// A host's folder with the client certificates for its own etcd.
 fn machine(lab: &Lab) -> Machine {

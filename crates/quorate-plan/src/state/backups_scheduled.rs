@@ -37,7 +37,8 @@ impl EndState for BackupsScheduled {
 
     fn profile(&self) -> Profile<'_> {
         Profile {
-            limit_s: 7500,
+            // Five minutes more than the service's own limit.
+            limit_s: 11_100,
             change: Needed::None,
             host: None,
             interruption: Interruption::None,
