@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_base::{file, utc};
-use quorate_plan::{ClusterName, backup::BackupSummary};
+use quorate_plan::{ClusterName, NodeName, backup::BackupSummary};
 use serde::{Deserialize, Serialize};
 
 use crate::Hashed;
@@ -39,7 +39,23 @@ pub fn name(summary: &BackupSummary) -> String {
     )
 }
 
-/// The archives of one cluster in a folder. All other files there are ignored.
+/// The file name of a conversion's archive. `sha256` is that of the encrypted file.
+pub fn conversion_name(node: &str, sha256: &str) -> String {
+    format!("{node}-{sha256:.12}.age")
+}
+
+fn is_conversion_name(name: &str) -> bool {
+    let parts = name
+        .strip_suffix(".age")
+        .and_then(|stem| stem.rsplit_once('-'));
+    parts.is_some_and(|(node, hash)| {
+        node.parse::<NodeName>().is_ok()
+            && hash.len() == 12
+            && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
+}
+
+/// The archives of one cluster in a folder. No other file there is ever changed.
 #[derive(Clone, Debug)]
 pub struct Store {
     /// The folder.
@@ -73,13 +89,8 @@ impl Store {
     /// # Errors
     /// If the folder exists and cannot be read.
     pub fn list(&self) -> io::Result<Vec<Record>> {
-        let entries = match fs::read_dir(&self.folder) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
-        };
         let mut records = Vec::new();
-        for entry in entries {
-            let path = entry?.path();
+        for path in self.entries()? {
             let is_record = path
                 .to_string_lossy()
                 .ends_with(&format!("{ARCHIVE}{RECORD}"));
@@ -96,6 +107,27 @@ impl Store {
         }
         records.sort_by_key(|record| Reverse((record.summary.created_s, record.summary.revision)));
         Ok(records)
+    }
+
+    /// The file names of the archives that conversions have saved, sorted. They have no record, so they never expire, and their cluster is unknown.
+    ///
+    /// # Errors
+    /// If the folder exists and cannot be read.
+    pub fn conversions(&self) -> io::Result<Vec<String>> {
+        let files = self.entries()?.into_iter().filter(|path| path.is_file());
+        let mut names: Vec<String> = files
+            .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
+            .filter(|name| is_conversion_name(name))
+            .collect();
+        names.sort();
+        Ok(names)
+    }
+
+    fn entries(&self) -> io::Result<Vec<PathBuf>> {
+        match fs::read_dir(&self.folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+        }
     }
 
     /// The archives that are older than the newest `keep` intact ones. A damaged archive never displaces an intact one.

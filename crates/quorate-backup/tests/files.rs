@@ -15,7 +15,7 @@ use quorate_backup::{
     Hashed,
     archive::{self, ArchiveError, Contents},
     keys::{self, Identities},
-    store::{Record, Store},
+    store::{self, Record, Store},
 };
 use quorate_plan::backup::BackupDescription;
 use serde_json::json;
@@ -164,6 +164,10 @@ fn retention_counts_intact_archives_of_one_cluster() {
         record
     };
     let other = add("other", 0);
+    let conversion = store::conversion_name("cp-1.example.org", &other.sha256);
+    for name in [&conversion, "cp-1-notes.age", "\x1b-0123456789ab.age"] {
+        fs::write(folder.path().join(name), "archive").unwrap();
+    }
     let [oldest, intact, damaged] = [1, 2, 3].map(|hour| add("demo", hour));
     fs::write(store.path(&damaged.summary), "arch1ve").unwrap();
     let expired = store.expired(NonZeroU16::MIN).unwrap();
@@ -171,4 +175,5 @@ fn retention_counts_intact_archives_of_one_cluster() {
     store.delete(&expired[0]).unwrap();
     assert_eq!(store.list().unwrap(), [damaged, intact]);
     assert!(store.path(&other.summary).exists());
+    assert_eq!(store.conversions().unwrap(), [conversion]);
 }

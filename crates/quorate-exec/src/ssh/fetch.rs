@@ -80,7 +80,7 @@ impl Backups {
         greeted(&mut process, hash).await?;
         first_byte(&mut process, progress).await?;
         let (bytes, sha256) = download(&mut process, &partial, progress).await?;
-        let name = format!("{}-{}.age", stem(node), &sha256[..12]);
+        let name = quorate_backup::store::conversion_name(&stem(node), &sha256);
         let path = self.folder.join(name);
         let (from, to) = (partial.path.clone(), path.clone());
         tokio::task::spawn_blocking(move || quorate_base::file::rename(&from, &to))

@@ -106,17 +106,23 @@ pub(super) async fn list(
         all.extend(found.map(|(node, summary)| (Some(node.to_string()), summary.clone())));
     }
     all.sort_by_key(|(_, summary)| Reverse(summary.created_s));
+    // Their times and revisions are only in the encrypted files.
+    let conversions = store.conversions().map_err(unusable(&store))?;
     if arguments.output.output == Output::Json {
         let items = all.iter().map(|(node, summary)| {
             let file = node.is_none().then(|| store.path(summary).display().to_string());
-            json!({ "name": store::name(summary), "storedOn": node, "file": file, "backup": summary })
+            json!({ "name": store::name(summary), "storedOn": node, "file": file, "conversion": false, "backup": summary })
         });
+        let items = items.chain(conversions.iter().map(|name| {
+            let file = store.folder.join(name).display().to_string();
+            json!({ "name": name, "storedOn": null, "file": file, "conversion": true, "backup": null })
+        }));
         return console.data(&json::text(
             "BackupList",
             &json!({ "items": Value::from_iter(items) }),
         ));
     }
-    if all.is_empty() {
+    if all.is_empty() && conversions.is_empty() {
         console.say("No backups. `quorate backup create` takes one.");
         return Ok(());
     }
@@ -131,8 +137,18 @@ pub(super) async fn list(
             size(summary.snapshot_bytes),
         ]);
     }
+    for name in &conversions {
+        table.row([name.as_str(), "this machine", "-", "-", "-"].map(str::to_owned));
+    }
     // Names are never shortened, because other commands take them.
-    console.data(&table.text(None))
+    console.data(&table.text(None))?;
+    for name in conversions {
+        console.say(format!(
+            "`{}` is the backup of a conversion. `quorate backup show` prints its details.",
+            store.folder.join(name).display()
+        ));
+    }
+    Ok(())
 }
 
 pub(super) async fn prune(
@@ -152,6 +168,12 @@ pub(super) async fn prune(
                     store.delete(record).map_err(unusable(&store))?;
                 }
                 console.line(store.path(&record.summary).display())?;
+            }
+            for name in store.conversions().map_err(unusable(&store))? {
+                console.say(format!(
+                    "The backup of a conversion stays: `{}`. Delete it yourself once the conversion is complete and you have a newer backup.",
+                    store.folder.join(name).display()
+                ));
             }
             expired.len()
         }
