@@ -15,6 +15,7 @@ use quorate_plan::{
 
 use super::{
     programs::wait_for_quorum,
+    snapshot::{Reserving, has_room_for},
     take::{Origin, QUORUM_WITHIN, Taken},
     turn::{self, Turn},
 };
@@ -154,11 +155,10 @@ async fn keep(
     let partial = store.folder.join(".partial");
     durable::write(&partial, &[], 0o600)?;
     let write = || -> Result<Record, ActionError> {
-        super::snapshot::has_room_for(&store.folder, summary.snapshot_bytes)?;
+        has_room_for(&store.folder, summary.snapshot_bytes)?;
         let mut file = BufWriter::new(File::create(&partial).map_err(failed("write to"))?);
-        let (bytes, sha256) = taken
-            .write(&schedule.recipients, Hashed::new(&mut file))?
-            .sum();
+        let to = Hashed::new(Reserving::new(&mut file, &store.folder));
+        let (bytes, sha256) = taken.write(&schedule.recipients, to)?.sum();
         let file = file.into_inner().map_err(Into::into);
         file.and_then(|file| file.sync_all())
             .map_err(failed("write to"))?;

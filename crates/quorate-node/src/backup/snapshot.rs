@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::Read as _,
+    io::{self, Read as _, Write},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -65,6 +65,48 @@ fn has_room(disk: Disk, needed: u64, folder: &Path) -> Result<(), ActionError> {
     ))
 }
 
+/// A writer that stops before it uses up the reserve of a disk, which others may fill meanwhile.
+pub(super) struct Reserving<'a, W> {
+    to: W,
+    folder: &'a Path,
+    written_bytes: u64,
+}
+
+impl<'a, W> Reserving<'a, W> {
+    /// `to` writes a file in `folder`.
+    pub(super) fn new(to: W, folder: &'a Path) -> Self {
+        Self {
+            to,
+            folder,
+            written_bytes: 0,
+        }
+    }
+}
+
+impl<W: Write> Write for Reserving<'_, W> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let after = self.written_bytes + data.len() as u64;
+        keep_reserve(self.folder, self.written_bytes, after)
+            .map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error.to_string()))?;
+        let written = self.to.write(data)?;
+        self.written_bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+/// Checks the reserve at intervals, while a file grows from one size to another.
+fn keep_reserve(path: &Path, before_bytes: u64, after_bytes: u64) -> Result<(), ActionError> {
+    if before_bytes / LOOKS_EVERY_BYTES == after_bytes / LOOKS_EVERY_BYTES {
+        return Ok(());
+    }
+    let disk = facts::disk(path)?;
+    has_room(disk, snapshot_reserve(after_bytes, disk.bytes), path)
+}
+
 /// Writes the snapshot. Its hash is verified during the transfer, and once more from the disk.
 pub(crate) async fn save(
     etcd: &quorate_etcd::Client,
@@ -92,10 +134,7 @@ pub(crate) async fn save(
             .map_err(FileError::new("write", &path))?;
         let before = bytes;
         bytes += part.len() as u64;
-        if before / LOOKS_EVERY_BYTES != bytes / LOOKS_EVERY_BYTES {
-            let disk = facts::disk(&path)?;
-            has_room(disk, snapshot_reserve(bytes, disk.bytes), &path)?;
-        }
+        keep_reserve(&path, before, bytes)?;
     }
     file.sync_all()
         .await
@@ -159,6 +198,18 @@ mod tests {
     fn a_small_snapshot_fits_on_a_large_disk_that_is_mostly_full() {
         assert_eq!(needed_for_snapshot(3 << 20, 250 << 30) >> 20, 2048 + 3);
         assert_eq!(needed_for_snapshot(50 << 20, 250 << 30) >> 20, 5000 + 50);
+    }
+
+    #[test]
+    fn an_archive_stops_at_the_reserve() {
+        // The file system of processes has no free space.
+        let mut writer = Reserving::new(io::sink(), Path::new("/proc"));
+        let mib = vec![0; 1 << 20];
+        for _ in 1..LOOKS_EVERY_BYTES >> 20 {
+            writer.write_all(&mib).unwrap();
+        }
+        let error = writer.write_all(&mib).unwrap_err();
+        assert!(error.to_string().contains("MiB free"), "{error}");
     }
 
     #[tokio::test]
