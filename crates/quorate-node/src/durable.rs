@@ -10,11 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use nix::{fcntl::OFlag, sys::stat::Mode};
 use quorate_base::file;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::shown;
+use crate::{links, shown};
 
 /// Maximum size of a file that is read completely, in bytes. Certificates, manifests and state files have less than 100 KiB.
 pub(crate) const FILE_BYTES_MAX: u64 = 8 << 20;
@@ -101,11 +100,9 @@ pub(crate) fn private_folder(path: &Path) -> Result<(), FileError> {
 
 /// Opens a regular file for reading. Nothing else is opened: a pipe would block, and opening a device can trigger it, such as a watchdog.
 ///
-/// Links are followed, because the programs that use root's files follow them too: `/etc/resolv.conf` and the kubelet's certificate are links. Files
-/// that a pod controls are opened by [`crate::beneath::open`] instead.
+/// Only root's links are followed: see [`links`]. Files that a pod controls are opened by [`crate::beneath::open`] instead.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
-    let handle = nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?;
-    regular(&handle.into())
+    regular(&links::resolve(path)?)
 }
 
 /// Opens the file behind a descriptor of `O_PATH` for reading, if it is a regular one. Replacing the file meanwhile has no effect.

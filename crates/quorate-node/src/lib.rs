@@ -1,8 +1,8 @@
 //! The part of Quorate that runs on a host: it observes the machine, executes actions, and responds to an operator's machine.
 //!
 //! Start at [`serve()`], then `session`, which handles one operator's session with one action at a time. `facts` observes the host, and `ensure` has
-//! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to no other
-//! machines than this cluster's etcd members and API servers.
+//! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to this
+//! cluster's etcd members and API servers, to the storage of backups, and in `registries` to the registries of images that no node has.
 //!
 //! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token` and `backup` contain plaintext
 //! secrets.
@@ -26,6 +26,7 @@ mod give;
 mod hosts_file;
 mod interfaces;
 mod kubeadm;
+mod links;
 mod mounts;
 mod off_host;
 mod old_address;

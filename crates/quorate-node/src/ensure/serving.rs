@@ -86,7 +86,7 @@ fn log(paths: &Paths, component: &str) -> Option<String> {
         .flat_map(|logs| logs.flatten())
         .filter_map(|log| Some((log.metadata().ok()?.modified().ok()?, log.path())))
         .max_by_key(|(modified, _): &(SystemTime, PathBuf)| *modified)?;
-    let file = fs::File::open(&newest.1).ok()?;
+    let file = crate::durable::open(&newest.1).ok()?;
     let length = file.metadata().ok()?.len();
     let mut tail = vec![0; usize::try_from(length.min(LOG_BYTES)).ok()?];
     std::os::unix::fs::FileExt::read_exact_at(&file, &mut tail, length.saturating_sub(LOG_BYTES))

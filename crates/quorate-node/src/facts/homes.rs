@@ -1,18 +1,20 @@
 //! Users' kubeconfigs on this host, and the servers that they point to. Quorate never changes these files. Root reads files here that belong to other
-//! users, so it follows no links and opens only regular files. A file that cannot be parsed is reported as such.
+//! users, so it follows no links below a home directory and opens only regular files. A file that cannot be parsed is reported as such.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Read as _},
-    os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
 
-use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
-
 use super::pki;
-use crate::{durable::FileError, paths::Paths, shown};
+use crate::{
+    durable::{self, FileError},
+    links,
+    paths::Paths,
+    shown,
+};
 
 /// The parent folder of home directories.
 const HOMES: &str = "/home";
@@ -33,9 +35,8 @@ pub(super) fn look(paths: &Paths) -> Result<BTreeMap<String, Option<BTreeSet<Str
     let mut found = BTreeMap::new();
     for entry in entries.take(HOMES_MAX) {
         let name = entry.map_err(FileError::new("read", &homes))?.file_name();
-        let path = homes.join(&name).join(CONFIG);
         let shown = shown::line(&format!("{HOMES}/{}/{CONFIG}", name.to_string_lossy()));
-        match text(&path) {
+        match text(&homes.join(&name)) {
             Ok(text) => drop(found.insert(shown, pki::servers_of(&text))),
             Err(error) if is_absent(&error) => {}
             Err(_) => drop(found.insert(shown, None)),
@@ -51,15 +52,15 @@ fn is_absent(error: &io::Error) -> bool {
     )
 }
 
-fn text(path: &Path) -> io::Result<String> {
-    // Opening a pipe must not wait for a process that writes into it.
-    let file = fs::OpenOptions::new()
-        .read(true)
-        .custom_flags(O_NOFOLLOW | O_NONBLOCK)
-        .open(path)?;
-    if !file.metadata()?.is_file() {
-        return Err(io::ErrorKind::InvalidData.into());
+fn text(home: &Path) -> io::Result<String> {
+    let mut handle = links::resolve(home)?;
+    for name in Path::new(CONFIG) {
+        handle = links::entry(&handle, name)?;
+        if handle.metadata()?.is_symlink() {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
     }
+    let file = durable::regular(&handle)?;
     let mut text = String::new();
     let read = file.take(BYTES_MAX + 1).read_to_string(&mut text)?;
     if read as u64 > BYTES_MAX {
@@ -91,6 +92,13 @@ mod tests {
         }
         let link = machine.paths.at("/home/mal/.kube/config");
         symlink(machine.paths.at("/root/secret"), link).unwrap();
+        machine.write("/root/.kube/config", "clusters: []");
+        machine.write("/home/max/notes", "");
+        symlink(
+            machine.paths.at("/root/.kube"),
+            machine.paths.at("/home/max/.kube"),
+        )
+        .unwrap();
         let pipe = machine.paths.at("/home/pip/.kube/config");
         let made = std::process::Command::new("mkfifo").arg(&pipe).status();
         assert!(made.unwrap().success());
@@ -101,6 +109,7 @@ mod tests {
             (of("ann"), Some(ann)),
             (of("eve"), None),
             (of("mal"), None),
+            (of("max"), None),
             (of("pip"), None),
         ];
         assert_eq!(found, expected.into());
