@@ -32,6 +32,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "quorate-plan",
             "quorate-backup",
             "quorate-etcd",
+            "quorate-http",
             "quorate-kube",
         ],
     ),

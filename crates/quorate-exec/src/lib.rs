@@ -6,6 +6,7 @@
 pub mod decisions;
 pub mod fence;
 pub mod identity;
+mod image_supply;
 pub mod journal;
 pub mod machines;
 pub mod nlb;
@@ -22,6 +23,7 @@ mod stage;
 pub mod stop;
 mod target;
 
+pub use image_supply::check_images;
 pub use journal::{Journal, JournalError, Recorder};
 pub use machines::{LocalMachines, Machines};
 pub use nlb::Nlb;

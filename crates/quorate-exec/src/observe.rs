@@ -20,7 +20,7 @@ use quorate_plan::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    pace,
+    check_images, pace,
     seam::{Environment, Hosts, Infra},
     side_by_side::side_by_side,
 };
@@ -80,7 +80,11 @@ pub async fn consider<H: Hosts, I: Infra>(
     intent: &Intent,
     tell: &mut dyn FnMut(&[Waiting], Duration),
 ) -> (Observation, Planning) {
-    let (seen, mut planning) = considered(world, intent, tell).await;
+    let (mut seen, mut planning) = considered(world, intent, tell).await;
+    check_images(&world.hosts, intent, &mut seen).await;
+    if !seen.unavailable_images.is_empty() {
+        planning = plan(intent, &seen);
+    }
     // Do not let an operator approve a plan that would not be executed.
     if let Err(refusal) = lint::sound(&planning.plan, &seen) {
         planning.plan = Plan::default();

@@ -7,7 +7,7 @@ use quorate_plan::{
     SecretTransfer, Seen,
     admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
-    wire::Outcome,
+    wire::{ImageQuestion, Outcome},
 };
 
 pub use quorate_plan::observation::Look;
@@ -33,6 +33,13 @@ pub struct Ticket {
 pub trait Hosts {
     /// Reads all facts of a host in one round trip. The implementation sets the time limit.
     async fn report(&self, on: &NodeName) -> Seen<HostReport>;
+
+    /// Returns the images that the question asks for, each with the cause. The implementation sets the time limit.
+    async fn ask_about_images(
+        &self,
+        on: &NodeName,
+        question: ImageQuestion,
+    ) -> Seen<BTreeMap<String, String>>;
 
     /// Takes the lock on a host.
     ///

@@ -32,7 +32,7 @@ use quorate_plan::{
     observation::{Fencing, HostReport, Look, Receipt},
     spec::EtcdDevice,
     state,
-    wire::{Answer, Call, Outcome},
+    wire::{Answer, Call, ImageQuestion, Outcome},
 };
 use tokio::{
     sync::Mutex,
@@ -489,6 +489,14 @@ impl Hosts for SshHosts {
                 ))
             }
         }
+    }
+
+    async fn ask_about_images(
+        &self,
+        on: &NodeName,
+        question: ImageQuestion,
+    ) -> Seen<BTreeMap<String, String>> {
+        self.images_in_question(on, question).await
     }
 
     async fn claim(&self, on: &NodeName, claim: &Claim) -> Result<Fencing, HostError> {

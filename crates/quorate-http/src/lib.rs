@@ -82,6 +82,16 @@ impl Dial {
             proxies: Matcher::builder().build().into(),
         }
     }
+
+    /// Uses the proxy that these values of `HTTPS_PROXY` and `NO_PROXY` select. An empty URL means no proxy.
+    #[must_use]
+    pub fn with_proxy(self, url: &str, exceptions: &str) -> Dial {
+        let proxies = Matcher::builder().https(url).no(exceptions);
+        Dial {
+            proxies: proxies.build().into(),
+            ..self
+        }
+    }
 }
 
 /// The phase that a request had reached.

@@ -34,6 +34,7 @@ mod packets;
 mod paths;
 mod pull;
 mod random;
+mod registries;
 mod removal;
 mod resolve;
 mod seal;

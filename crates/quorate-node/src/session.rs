@@ -95,6 +95,9 @@ impl Session {
                 );
                 Ok(Answer::Report(Box::new(Box::pin(looking).await)))
             }
+            Call::Images(question) => Box::pin(crate::registries::answer(&self.paths, *question))
+                .await
+                .map(Answer::Images),
             Call::Claim(claim) => self.claim(*claim),
             Call::Release(fence) => self.release(fence),
             Call::Recipient => Ok(Answer::Recipient(self.identity().recipient())),

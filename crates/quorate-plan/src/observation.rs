@@ -78,6 +78,10 @@ pub struct Observation {
     pub targets: BTreeMap<NodeName, Seen<Target>>,
     /// How often each host was checked, and how often it responded. A single failed check does not mean that a host is dead.
     pub sightings: BTreeMap<NodeName, Sightings>,
+    /// By joining host: the images that cannot be copied to it and that it cannot pull, each with the cause. Only checked before a conversion is
+    /// approved: see [`crate::planner::image_supply`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unavailable_images: BTreeMap<NodeName, Seen<BTreeMap<String, String>>>,
 }
 
 /// The checks of one host over time, by the observer's own clock.
@@ -126,6 +130,7 @@ impl Observation {
             infra,
             targets,
             sightings: _,
+            unavailable_images: _,
         } = self;
         hosts.values_mut().for_each(|seen| seen.grow_older(by));
         etcd.values_mut().for_each(|seen| seen.grow_older(by));

@@ -23,7 +23,7 @@ use crate::{
     step::PlanChange,
     version::Version,
 };
-use text::{REPAIR, clients, joined, lines, list, whose_alarm};
+use text::{REPAIR, clients, joined, lines, list, unavailable, whose_alarm};
 
 macro_rules! refusals {
     (@accepted accepted) => { true };

@@ -483,6 +483,16 @@ macro_rules! refusal_table {
         unknowns: BTreeSet<String>,
     } => "no conversion was tested with this, so it may stop working:{}", lines(unknowns);
 
+    /// A joining node needs images that it cannot pull, and that cannot be copied from another node.
+    ImageUnavailable = "image-unavailable", accepted {
+        /// The joining node.
+        node: NodeName,
+        /// The images, each with the reason why the pull would fail.
+        images: BTreeMap<String, String>,
+        /// A node from which they would be copied if it had them. `None`: these images are only pulled.
+        source: Option<NodeName>,
+    } => "{}", unavailable(node, images, source.as_ref());
+
     /// A worker does not respond, so it cannot be switched to the endpoint now.
     WorkerUnreachable = "worker-away" as "worker-unreachable", accepted {
         /// The worker.

@@ -3,6 +3,8 @@
 //! A frame is a length (u32, big endian, at most [`FRAME_BYTES_MAX`]) and that many bytes of JSON. It has no version, because the operator's machine
 //! runs its own binary on the host, identified by its hash. Bulk data never travels in frames.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -12,6 +14,7 @@ use crate::{
     intent::{Claim, Fence},
     observation::{Fencing, HostReport, Look},
     refusal::Refusal,
+    spec::Proxy,
     state::Difference,
     step::SecretTransfer,
 };
@@ -61,12 +64,31 @@ pub enum BackupLine {
     Archive(BackupSummary),
 }
 
+/// A question to a host about images, which are named as containerd stores them. Answering it changes nothing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ImageQuestion {
+    /// Which of these images does containerd not have?
+    Absent(BTreeSet<String>),
+    /// Which of these images could containerd certainly not pull, once it is installed with these settings?
+    Unpullable {
+        /// The images.
+        images: BTreeSet<String>,
+        /// The mirrors in the cluster file, by registry.
+        mirrors: BTreeMap<String, String>,
+        /// The proxy in the cluster file.
+        proxy: Option<Proxy>,
+    },
+}
+
 /// A request from the operator's machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Call {
     /// Report everything about this host. Ends with [`Answer::Report`].
     Report(Look),
+    /// Answer a question about images. Ends with [`Answer::Images`] or [`Answer::Failed`].
+    Images(Box<ImageQuestion>),
     /// Take the lock with a new fencing token. Ends with [`Answer::Claimed`] or [`Answer::Refused`].
     Claim(Box<Claim>),
     /// Release the lock, because the operation has ended. Its token stays the highest one. Ends with [`Answer::Claimed`].
@@ -96,6 +118,8 @@ pub enum Call {
 pub enum Answer {
     /// To [`Call::Report`].
     Report(Box<HostReport>),
+    /// To [`Call::Images`]: the images that were asked for, each with the cause.
+    Images(BTreeMap<String, String>),
     /// To [`Call::Claim`] and [`Call::Release`]: the current state of the fencing token and the lock.
     Claimed(Box<Fencing>),
     /// To [`Call::Recipient`] and [`Call::Ticket`].

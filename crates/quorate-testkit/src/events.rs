@@ -27,6 +27,8 @@
 //! | `quiet HOST SECONDS`, `comes-by-old-address HOST ADDRESS` | that host has recorded no client of the old address for that time, or records this one |
 //! | `flush-rules HOST` | the rule for the old address is no longer loaded there |
 //! | `pod-network NAMESPACE/NAME` | that DaemonSet is the existing cluster's pod network |
+//! | `new-daemonset IMAGE`, `import-image HOST IMAGE` | new control-plane nodes need an image that no node has pulled, or an operator imports it there |
+//! | `registry HOST off`, `registry HOST on` | that host cannot reach any registry, or can again |
 //! | `stores KIND NAMESPACE/NAME`, `stores-nothing` | an object in the cluster contains the control-plane node's old address, or none does any more |
 //! | `old-peer-url`, `new-peer-url` | the only member announces 127.0.0.1 as its peer URL, or the correct address |
 //! | `wait SECONDS`, `rest` | lets time pass, or waits until nothing changes any more |
@@ -237,6 +239,20 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             let first = ready.first().expect("a master that serves").clone();
             let kube = world.kube_mut(&first).expect("it serves");
             kube.foreign.networks = [(*object).to_owned()].into();
+        }
+        ["new-daemonset", image] => {
+            let ready = world.ready();
+            let first = ready.first().expect("a control-plane node that serves");
+            let kube = &mut world.kube_mut(first).expect("it serves").foreign;
+            kube.images.insert((*image).to_owned());
+            kube.never_pulled.insert((*image).to_owned());
+        }
+        ["import-image", _, image] => {
+            let disk = &mut world.machine_mut(&host()).disk;
+            disk.images.insert((*image).to_owned());
+        }
+        ["registry", _, state @ ("on" | "off")] => {
+            world.machine_mut(&host()).disk.foreign.no_registry = *state == "off";
         }
         ["stores-nothing"] => {
             let ready = world.ready();

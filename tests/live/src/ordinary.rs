@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     bare::Bare,
@@ -75,6 +75,9 @@ END
 /// Accepts that new nodes do not get that pod.
 const OWN_POD: &str = "unproven=cp-1";
 
+/// An image that no node has. Nothing listens at its registry's address on a host.
+const UNAVAILABLE: &str = "127.0.0.1:5999/agent:1";
+
 /// A volume below the kubelet's folder, in which a program runs.
 const VOLUME: &str = "/var/lib/kubelet/plugins/example.org/data";
 
@@ -103,6 +106,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     trusted(stage, hosts, file)?;
     fixed_as_it_is_said(stage, hosts, file)?;
     ready(stage, hosts, file)?;
+    unavailable_image_is_refused(stage, &foreign, file)?;
     volume_is_named(stage, hosts, file)?;
 
     let old = old_kubeconfig(stage, hosts)?;
@@ -271,6 +275,51 @@ fn ready(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     }
     let after = listings(hosts, &all)?;
     same(stage, "and changed no file on any host", &after, &before);
+    Ok(())
+}
+
+/// Checks that a conversion is refused before any change if the new nodes cannot get an image. Its DaemonSet has no pod on an existing node.
+fn unavailable_image_is_refused(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<()> {
+    let labels = json!({ "app": "agent" });
+    let only_new_nodes = json!([{ "matchExpressions": [
+        { "key": "node-role.kubernetes.io/control-plane", "operator": "Exists" },
+        { "key": "kubernetes.io/hostname", "operator": "NotIn", "values": [FIRST_NODE] },
+    ] }]);
+    let daemonset = json!({
+        "apiVersion": "apps/v1",
+        "kind": "DaemonSet",
+        "metadata": { "name": "agent", "namespace": "default" },
+        "spec": { "selector": { "matchLabels": labels }, "template": {
+            "metadata": { "labels": labels },
+            "spec": {
+                "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": only_new_nodes } } },
+                "tolerations": [{ "operator": "Exists" }],
+                "containers": [{ "name": "agent", "image": UNAVAILABLE }],
+            },
+        } },
+    });
+    foreign.on_first_node(&format!("kubectl create -f - <<'END'\n{daemonset}\nEND"))?;
+    let before = listings(&foreign.hosts, &names())?;
+    let refused = stage.quorate(&["convert", "--accept", OWN_POD, "--yes", "-f", file])?;
+    let after = listings(&foreign.hosts, &names())?;
+    foreign.on_first_node("kubectl -n default delete daemonset agent")?;
+    let words = said(&refused);
+    let expected = [
+        "refused[image-unavailable]: cp-2",
+        "refused[image-unavailable]: cp-3",
+        UNAVAILABLE,
+        "Connection refused",
+    ];
+    let is_refused =
+        refused.status.code() == Some(3) && expected.iter().all(|text| words.contains(text));
+    stage.check(
+        "an image that new nodes cannot get is refused, with nodes and cause",
+        is_refused,
+    );
+    if !is_refused {
+        stage.say(&words);
+    }
+    same(stage, "and no file on any host changed", &after, &before);
     Ok(())
 }
 

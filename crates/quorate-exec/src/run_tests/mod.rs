@@ -15,7 +15,7 @@ use quorate_plan::{
         Cgroup, EtcdView, Fencing, HostFacts, HostReport, InfraView, MachineKind, Power, Target,
     },
     spec, state,
-    wire::Outcome,
+    wire::{ImageQuestion, Outcome},
 };
 
 use super::*;
@@ -250,6 +250,14 @@ impl Hosts for &Fake {
                 Seen::Unknown(Missing::no_answer(format!("host {on}"), error.to_string()))
             }
         }
+    }
+
+    async fn ask_about_images(
+        &self,
+        on: &NodeName,
+        _: ImageQuestion,
+    ) -> Seen<BTreeMap<String, String>> {
+        Seen::Unknown(Missing::not_looked(format!("the images on {on}")))
     }
 
     async fn claim(&self, on: &NodeName, claim: &Claim) -> Result<Fencing, HostError> {

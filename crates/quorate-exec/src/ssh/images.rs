@@ -1,17 +1,23 @@
 //! Gets the images that the cluster's nodes run for a host that is going to join. The host pulls them. Images that it cannot pull are transferred
 //! through this machine from a node that has them, with the same content and name. Start at [`Way::bring`].
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorate_base::escape;
-use quorate_plan::NodeName;
+use quorate_plan::{
+    Missing, NodeName, Seen,
+    wire::{Answer, Call, ImageQuestion},
+};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::{Instant, timeout},
 };
 
 use super::{
-    SshHosts,
+    Handled, Purpose, REPORT_MAX, SshHosts,
     channel::{GREETING_MAX, Process, greeting},
     command::{Control, SshAccess, export_script, import_script, pull_script},
     failure::SshFailure,
@@ -72,6 +78,32 @@ async fn from_any<S>(
 }
 
 impl SshHosts {
+    /// Asks a host about images. The host's own time limits are shorter than this one.
+    pub(super) async fn images_in_question(
+        &self,
+        on: &NodeName,
+        question: ImageQuestion,
+    ) -> Seen<BTreeMap<String, String>> {
+        let what = match question {
+            ImageQuestion::Absent(_) => format!("the images on {on}"),
+            ImageQuestion::Unpullable { .. } => format!("the registries of {on}"),
+        };
+        let mut on_answer = |answer| match answer {
+            Answer::Images(images) => Handled::End(Ok(images)),
+            Answer::Failed { error } => Handled::End(Err(escape::line(&error))),
+            _ => Handled::Strange("a list of images"),
+        };
+        let call = Call::Images(Box::new(question));
+        let asked = self.ask(on, Purpose::Look, &call, &mut on_answer);
+        let detail = match timeout(REPORT_MAX, asked).await {
+            Ok(Ok(Ok(images))) => return Seen::now(images),
+            Ok(Ok(Err(detail))) => detail,
+            Ok(Err(failure)) => failure.to_string(),
+            Err(_) => format!("no answer within {} s", REPORT_MAX.as_secs()),
+        };
+        Seen::Unknown(Missing::no_answer(what, detail))
+    }
+
     /// Gets the images that a node of the cluster runs. The host pulls them, or this machine transfers them from a node that has them.
     pub(super) async fn bring_images(
         &self,

@@ -48,6 +48,7 @@ pub fn serve() {
     while let Some(call) = next() {
         match call {
             Call::Report(_) => answer(&Answer::Report(Box::new(report()))),
+            Call::Images(_) => answer(&Answer::Images([].into())),
             Call::Claim(claim) => {
                 held = claim.fence;
                 answer(&Answer::Claimed(Box::new(Fencing {

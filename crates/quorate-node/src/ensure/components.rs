@@ -38,7 +38,7 @@ const NOT_PACKAGED: [&str; 3] = ["flannel", "etcdctl", "etcdutl"];
 
 /// The folder in which owners configure mirrors and certificates of registries. The default of containerd 2.2 is a list of two folders, which it
 /// misinterprets as the name of one.
-pub(super) const REGISTRIES: &str = "/etc/containerd/certs.d";
+pub(crate) const REGISTRIES: &str = "/etc/containerd/certs.d";
 
 /// Number of file descriptors that containerd requests: one for the output of each container, and more. The official package requests an unlimited
 /// number.

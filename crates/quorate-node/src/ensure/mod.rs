@@ -18,7 +18,7 @@ mod certificates_renewed;
 mod cluster_config;
 mod cluster_dns;
 mod cluster_info;
-mod components;
+pub(crate) mod components;
 mod config_map;
 mod configuration;
 mod control_plane;

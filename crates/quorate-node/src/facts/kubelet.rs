@@ -35,7 +35,7 @@ ExecStart=kubelet $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
 
 pub(super) fn look(paths: &Paths) -> Result<Option<Kubelet>, FileError> {
     let mut service = Service::default();
-    for text in units(paths)? {
+    for text in units(paths, "kubelet.service")? {
         service.read(&text);
     }
     if service.start.is_empty() {
@@ -87,16 +87,28 @@ fn configuration(paths: &Paths) -> Result<BTreeMap<String, String>, FileError> {
     Ok(Kubelet::configured(&value))
 }
 
+/// The environment that the files of a unit give to its service. The unit itself need not be installed yet.
+pub(crate) fn environment(
+    paths: &Paths,
+    unit: &str,
+) -> Result<BTreeMap<String, String>, FileError> {
+    let mut service = Service::default();
+    for text in units(paths, unit)? {
+        service.read(&text);
+    }
+    service.variables(paths)
+}
+
 /// The text of the unit, then of its drop-ins sorted by name. Of several files with the same name, only the one with the highest precedence counts.
-fn units(paths: &Paths) -> Result<Vec<String>, FileError> {
+fn units(paths: &Paths, name: &str) -> Result<Vec<String>, FileError> {
     let mut unit: Option<PathBuf> = None;
     let mut drop_ins: BTreeMap<std::ffi::OsString, PathBuf> = BTreeMap::new();
     for folder in UNITS {
-        let file = paths.at(folder).join("kubelet.service");
+        let file = paths.at(folder).join(name);
         if file.is_file() {
             unit = Some(file);
         }
-        let folder = paths.at(folder).join("kubelet.service.d");
+        let folder = paths.at(folder).join(format!("{name}.d"));
         let entries = match fs::read_dir(&folder) {
             Err(err) if err.kind() == std::io::ErrorKind::NotFound => continue,
             result => result.map_err(FileError::new("read", &folder))?,

@@ -69,6 +69,7 @@ pub(crate) use conversion_api::unsigned;
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
 pub(crate) use held::KUBELET;
+pub(crate) use kubelet::environment;
 pub(crate) use machine::{Disk, disk, os_field};
 pub(crate) use manifests::{copies_of, manifests, parse as parse_manifest};
 #[cfg(test)]

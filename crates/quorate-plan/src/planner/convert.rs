@@ -8,6 +8,7 @@ pub mod adoption;
 pub(super) mod client_check;
 pub(super) mod endpoint;
 mod foreseen;
+pub mod image_supply;
 mod inherited;
 mod note;
 pub(super) mod obstacles;
@@ -251,6 +252,9 @@ impl<'a> Conversion<'a> {
             }
         }
         endpoint::known_before(foreign, draft)?;
+        for refusal in image_supply::refusals(intent, seen) {
+            draft.refuse(refusal);
+        }
         if !foreign.away.is_empty() {
             let machines = foreign.intent.spec.machines().map(|(node, ..)| node);
             let answers = machines.filter(|node| !foreign.away.contains(*node));

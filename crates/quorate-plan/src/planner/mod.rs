@@ -26,7 +26,7 @@ mod tune;
 mod unconvert;
 mod upgrade;
 
-pub use convert::adoption;
+pub use convert::{adoption, image_supply};
 
 use crate::{Intent, Observation, intent::Goal, plan::Planning};
 use draft::Draft;

@@ -1,8 +1,11 @@
 //! Parts of the messages of refusals.
 
-use std::{collections::BTreeSet, fmt::Display};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
 
-use crate::{MemberId, observation::ConnectedClient};
+use crate::{MemberId, NodeName, observation::ConnectedClient};
 
 /// The command that rolls back interrupted joins and deletes what removed members left behind.
 pub(super) const REPAIR: &str = "quorate repair";
@@ -24,6 +27,25 @@ pub(super) fn joined<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 /// Each item on a separate line below the sentence.
 pub(super) fn lines<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| format!("\n{item}")).collect()
+}
+
+/// Describes the images that a joining node cannot get, and how to provide them.
+pub(super) fn unavailable(
+    node: &NodeName,
+    images: &BTreeMap<String, String>,
+    source: Option<&NodeName>,
+) -> String {
+    let images = lines(images.iter().map(|(image, why)| format!("{image}: {why}")));
+    match source {
+        Some(source) => format!(
+            "{node} needs images that no node has, and cannot pull them:{images}\n\
+             let {node} pull them, or import each on {source} with `ctr --namespace k8s.io images import FILE`: Quorate copies them from there"
+        ),
+        None => format!(
+            "{node} cannot pull images of the official components:{images}\n\
+             let {node} reach the registry, or set `proxy` or `mirrors` under `components` in the cluster file"
+        ),
+    }
 }
 
 /// Describes which member an alarm is for.

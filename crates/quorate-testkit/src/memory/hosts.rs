@@ -13,7 +13,7 @@ use quorate_plan::{
     SecretTransfer, Seen,
     admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Power, Target},
-    wire::Outcome,
+    wire::{ImageQuestion, Outcome},
 };
 use tokio::{
     sync::Notify,
@@ -355,6 +355,22 @@ impl Hosts for MemoryHosts {
             },
             None => inner.world.report(on),
         }
+    }
+
+    async fn ask_about_images(
+        &self,
+        on: &NodeName,
+        question: ImageQuestion,
+    ) -> Seen<BTreeMap<String, String>> {
+        self.0.alive().await;
+        let inner = self.0.shared.now();
+        if inner.silent(on) {
+            return Seen::Unknown(Missing::no_answer(
+                format!("the images on {on}"),
+                "no answer",
+            ));
+        }
+        Seen::now(inner.world.images_in_question(on, question))
     }
 
     async fn claim(&self, on: &NodeName, claim: &Claim) -> Result<Fencing, HostError> {

@@ -5,6 +5,7 @@
 
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     future::Future as _,
     pin::pin,
     task::{Context, Poll, Waker},
@@ -162,6 +163,14 @@ struct Gates<'a> {
 
 impl Seam for Gates<'_> {
     async fn report(&self, _on: &NodeName) -> Seen<HostReport> {
+        unreachable!("a fence is taken without a look")
+    }
+
+    async fn ask_about_images(
+        &self,
+        _on: &NodeName,
+        _question: wire::ImageQuestion,
+    ) -> Seen<BTreeMap<String, String>> {
         unreachable!("a fence is taken without a look")
     }
 

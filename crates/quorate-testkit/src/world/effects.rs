@@ -89,23 +89,6 @@ impl Effect for state::Components {
     }
 }
 
-impl Effect for state::Images {
-    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        let Self { images, of, .. } = self;
-        if let Some(of) = &of
-            && !world.machine(of).answers()
-        {
-            return Err(not_yet(format!("{of} cannot give its images")));
-        }
-        let machine = world.machine_mut(node);
-        if !machine.active("containerd") {
-            return Err(failed("containerd does not run"));
-        }
-        machine.disk.images.extend(images);
-        Ok(())
-    }
-}
-
 impl Effect for state::LoadBalancer {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         let Self { listen, binary } = self;

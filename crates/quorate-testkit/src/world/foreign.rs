@@ -56,6 +56,8 @@ pub struct ForeignDisk {
     pub serving: Option<Certificate>,
     /// Other programs on this host that are connected to the old address.
     pub remaining_clients: BTreeSet<String>,
+    /// Whether this host cannot reach any registry.
+    pub no_registry: bool,
 }
 
 /// Cluster state that only a conversion uses.
@@ -73,6 +75,8 @@ pub struct ForeignKube {
     pub networks: BTreeSet<String>,
     /// Images of the pods that run on every control-plane node besides the static pods.
     pub images: BTreeSet<String>,
+    /// Those of these images whose pods have not run on any node.
+    pub never_pulled: BTreeSet<String>,
 }
 
 /// Identifies a certificate by its names: certificates with the same names count as the same.
@@ -334,6 +338,7 @@ impl World {
             stored: BTreeSet::new(),
             networks: [FLANNEL.to_owned()].into(),
             images: IMAGES.map(str::to_owned).into(),
+            never_pulled: BTreeSet::new(),
         };
     }
 

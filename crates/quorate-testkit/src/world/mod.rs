@@ -12,6 +12,7 @@ mod existing;
 pub mod fault;
 pub mod foreign;
 pub mod gate;
+mod images;
 pub mod kube;
 mod leave;
 pub mod machine;

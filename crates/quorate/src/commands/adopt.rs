@@ -6,7 +6,7 @@ use std::{fmt::Write as _, fs, io::Write as _, net::Ipv4Addr, path::PathBuf, str
 
 use clap::{ArgGroup, Args};
 use quorate_base::escape;
-use quorate_exec::observe;
+use quorate_exec::{check_images, observe};
 use quorate_plan::{
     ClusterName, Goal, Intent, NodeName, Observation,
     name::NameError,
@@ -197,7 +197,8 @@ pub async fn run(
         ..cluster.intent_for_looking()?
     };
     let world = reach.world(&cluster, &intent).await?;
-    let seen = observe(&world, &intent).await;
+    let mut seen = observe(&world, &intent).await;
+    check_images(&world.hosts, &intent, &mut seen).await;
     let several = adoption::has_several(&intent, &seen);
     let (intent, seen, adoption) = if several {
         let goal = Goal::Converge;

@@ -48,7 +48,7 @@ impl Convergence<'_> {
 
     /// # Errors
     /// [`Missing`] if the cluster was created by another tool and the images of its nodes are unknown.
-    pub(super) fn images(
+    pub(in crate::planner) fn images(
         &self,
         draft: &Draft,
         node: &NodeName,

@@ -1,0 +1,75 @@
+//! Where hosts get images. The nodes of an existing cluster have all images that it runs, and every host can pull, unless an event changes that.
+
+use std::collections::BTreeMap;
+
+use quorate_plan::{NodeName, state, wire::ImageQuestion};
+
+use super::{
+    World,
+    act::{Applied, Effect, failed, not_yet},
+    gate::Contents,
+};
+
+impl Effect for state::Images {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let Self { images, of, .. } = self;
+        if let Some(of) = &of
+            && !world.machine(of).answers()
+        {
+            return Err(not_yet(format!("{of} cannot give its images")));
+        }
+        if world.machine(node).disk.foreign.no_registry
+            && let Some(image) = images.iter().find(|image| world.no_node_has(image))
+        {
+            return Err(failed(format!(
+                "{image} could be neither pulled nor copied"
+            )));
+        }
+        let machine = world.machine_mut(node);
+        if !machine.active("containerd") {
+            return Err(failed("containerd does not run"));
+        }
+        machine.disk.images.extend(images);
+        Ok(())
+    }
+}
+
+impl World {
+    /// Whether the image was never pulled or imported in the cluster.
+    fn no_node_has(&self, image: &str) -> bool {
+        let mut clusters = self.clusters.values();
+        clusters.any(|cluster| cluster.kube.foreign.never_pulled.contains(image))
+            && !(self.machines.values()).any(|machine| machine.disk.images.contains(image))
+    }
+
+    /// The answer of a host to a question about images.
+    pub(crate) fn images_in_question(
+        &self,
+        node: &NodeName,
+        question: ImageQuestion,
+    ) -> BTreeMap<String, String> {
+        let disk = &self.machine(node).disk;
+        let (mut images, cause) = match question {
+            ImageQuestion::Absent(mut images) => {
+                let is_node = disk.kubeconfigs.contains_key("kubelet.conf");
+                let mut clusters = self.clusters.values();
+                let never_pulled = clusters
+                    .next()
+                    .map(|cluster| &cluster.kube.foreign.never_pulled);
+                images.retain(|image| {
+                    !is_node || never_pulled.is_some_and(|never| never.contains(image))
+                });
+                (images, "containerd does not have it")
+            }
+            ImageQuestion::Unpullable { mut images, .. } => {
+                images.retain(|_| disk.foreign.no_registry);
+                (images, "its registry cannot be reached")
+            }
+        };
+        images.retain(|image| !disk.images.contains(image));
+        images
+            .into_iter()
+            .map(|image| (image, cause.to_owned()))
+            .collect()
+    }
+}
