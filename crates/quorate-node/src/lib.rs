@@ -1,8 +1,8 @@
 //! The part of Quorate that runs on a host: it observes the machine, executes actions, and responds to an operator's machine.
 //!
 //! Start at [`serve()`], then `session`, which handles one operator's session with one action at a time. `facts` observes the host, and `ensure` has
-//! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to no other
-//! machines than this cluster's etcd members and API servers.
+//! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to this
+//! cluster's etcd members and API servers, to the storage of backups, and in `registries` to the registries of images that no node has.
 //!
 //! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token` and `backup` contain plaintext
 //! secrets.
@@ -30,6 +30,7 @@ mod kubeadm;
 #[path = "../../quorate-etcd/tests/real/lab.rs"]
 #[allow(dead_code, reason = "other tests use the rest of it")]
 mod lab;
+mod links;
 mod mounts;
 mod off_host;
 mod old_address;
@@ -37,6 +38,7 @@ mod packets;
 mod paths;
 mod pull;
 mod random;
+mod registries;
 mod removal;
 mod resolve;
 mod seal;
