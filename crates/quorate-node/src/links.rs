@@ -1,4 +1,4 @@
-//! Resolves a path on the host, and follows only links that no other user than root can create or redirect. Start at [`resolve`].
+//! Resolves a path on the host, and follows only links that no other user than root can have created. Start at [`resolve`].
 //!
 //! Hosts need links: `/etc/resolv.conf`, `/etc/os-release` and the kubelet's certificate are links, and owners move `/etc/kubernetes` to another disk.
 //! But another user's link could make root read a file of that user's choice. The user who runs this process counts as root.
@@ -8,7 +8,7 @@ use std::{
     fs::{File, Metadata},
     io,
     os::unix::fs::MetadataExt as _,
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
 };
 
 use nix::{
@@ -50,10 +50,10 @@ pub(crate) fn resolve(path: &Path) -> io::Result<File> {
                 return Err(Errno::ELOOP.into());
             }
             let target = PathBuf::from(readlinkat(&next, "")?);
-            if !is_safe(Access::of(&at.metadata()?), Access::of(&about), &target) {
+            if !is_safe(Access::of(&at.metadata()?), Access::of(&about)) {
                 let name = shown::line(&name.to_string_lossy());
                 let why = format!(
-                    "the link `{name}` is in a folder that other users than root can change"
+                    "the link `{name}` does not belong to root, and other users can change its folder"
                 );
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
             }
@@ -86,7 +86,6 @@ fn reversed(path: &Path) -> impl Iterator<Item = OsString> {
 struct Access {
     owned_by_root: bool,
     others_write: bool,
-    sticky: bool,
 }
 
 impl Access {
@@ -96,58 +95,40 @@ impl Access {
         Self {
             owned_by_root: [0, geteuid().as_raw()].contains(&about.uid()),
             others_write: about.mode() & if own_group { 0o002 } else { 0o022 } != 0,
-            sticky: about.mode() & 0o1000 != 0,
         }
     }
 }
 
 /// Whether a link in this folder may be followed.
-fn is_safe(folder: Access, link: Access, target: &Path) -> bool {
-    let only_root_replaces =
-        folder.owned_by_root && (!folder.others_write || (folder.sticky && link.owned_by_root));
-    // Some installers give `/etc/kubernetes` to a service user, and link `pki` to `ssl` in it. Such a link leads to nothing outside its folder,
-    // wherever that user moves it.
-    let stays_inside = target
-        .components()
-        .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-    only_root_replaces || (link.owned_by_root && stays_inside)
+fn is_safe(folder: Access, link: Access) -> bool {
+    // Root has chosen the target of its own link. Some installers give `/etc/kubernetes` to a service user, and link `pki` to `/etc/kubernetes/ssl`.
+    link.owned_by_root || (folder.owned_by_root && !folder.others_write)
 }
 
 #[cfg(test)]
 mod tests {
     use std::{
         fs,
-        os::unix::fs::{PermissionsExt as _, symlink},
+        os::unix::fs::{PermissionsExt as _, lchown, symlink},
     };
 
     use super::*;
     use crate::{durable, testing};
 
     #[test]
-    fn links_that_others_can_create_or_redirect_are_not_safe() {
-        let access = |owned_by_root, others_write, sticky| Access {
+    fn links_that_others_can_create_are_not_safe() {
+        let access = |owned_by_root, others_write| Access {
             owned_by_root,
             others_write,
-            sticky,
         };
-        let (root, user) = (access(true, false, false), access(false, false, false));
-        let (shared, sticky) = (access(true, true, false), access(true, true, true));
-        for (row, (folder, link, target, expected)) in [
-            (root, root, "/data", true),
-            (root, user, "../data", true),
-            (sticky, root, "/data", true),
-            (sticky, user, "data", false),
-            (shared, root, "/data", false),
-            (user, root, "ssl", true),
-            (user, root, "ssl/../../data", false),
-            (user, root, "/data", false),
-            (user, user, "ssl", false),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            assert_eq!(is_safe(folder, link, Path::new(target)), expected, "{row}");
+        let (root, user) = (access(true, false), access(false, false));
+        let shared = access(true, true);
+        for folder in [root, user, shared] {
+            assert!(is_safe(folder, root));
         }
+        assert!(is_safe(root, user));
+        assert!(!is_safe(user, user));
+        assert!(!is_safe(shared, user));
     }
 
     #[test]
@@ -167,6 +148,11 @@ mod tests {
         assert_eq!(read("/etc/hosts/below").unwrap(), None);
 
         fs::set_permissions(at("/etc"), fs::Permissions::from_mode(0o777)).unwrap();
+        assert_eq!(read("/data/config").unwrap().unwrap(), "text");
+        if lchown(at("/etc/kubernetes"), Some(65534), None).is_err() {
+            println!("SKIPPED: only root can give a link to another user");
+            return;
+        }
         for path in ["/etc/kubernetes/admin.conf", "/data/config"] {
             let error = read(path).unwrap_err();
             assert!(error.contains("the link `kubernetes`"), "{error}");
