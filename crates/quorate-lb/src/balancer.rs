@@ -1,6 +1,7 @@
 //! The complete load balancer: workers that forward, a pool that evaluates health, and a health check for each backend. Start at [`Balancer::start`].
 //! For a whole process see [`crate::run()`].
 
+mod leaving;
 mod resources;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::admin::{Status, Totals};
 use crate::backend::{Backend, Lease, RouteTable, Routes};
@@ -29,6 +30,7 @@ use crate::probe::watch;
 use crate::takeover::Inherited;
 use crate::tls::{self, Trust};
 use crate::worker::{Adopted, Command, Mailbox, Shared};
+use leaving::Leaving;
 use resources::{bind, connections_max, worker_count, workers};
 
 /// How long to wait for a backend to be up before the first client is accepted. Clients wait in the backlog meanwhile. Without this the first ones
@@ -118,6 +120,8 @@ struct Control {
     /// Bits of the slots in use, including those of removed backends that still have connections.
     places: Arc<Mutex<u64>>,
     leaving: JoinSet<()>,
+    /// Removed backends that may still have connections.
+    removed: Vec<Leaving>,
 }
 
 struct Live {
@@ -195,6 +199,7 @@ impl Balancer {
                 members: BTreeMap::new(),
                 places: Arc::new(Mutex::new(0)),
                 leaving: JoinSet::new(),
+                removed: Vec::new(),
             }),
             started: Instant::now(),
             accepting: AtomicBool::new(false),
@@ -301,6 +306,11 @@ impl Balancer {
         }
         self.pool.set_rules(Rules::of(&config.health));
         for backend in new {
+            reloaded.added.push(backend.name.clone());
+            if let Some(live) = self.take_back(&mut control, &backend.name, backend.address) {
+                control.members.insert(backend.name.clone(), live);
+                continue;
+            }
             let slot = taken.trailing_ones() as u8;
             *taken |= 1 << slot;
             let record = Arc::new(Backend::new(&backend.name, backend.address, slot));
@@ -314,7 +324,6 @@ impl Balancer {
                     watch: None,
                 },
             );
-            reloaded.added.push(backend.name.clone());
         }
         drop(taken);
         if let Some(trust) = trust {
@@ -352,33 +361,6 @@ impl Balancer {
         self.shared.active_max.store(most, Ordering::Relaxed);
         control.config = config;
         Ok(reloaded)
-    }
-
-    /// Removes a backend once its connections have ended. Resets those that remain after `drain_max`. Health checks continue until then.
-    fn let_go(&self, control: &mut Control, live: Live, drain_max: Duration) {
-        self.pool.leave(live.id);
-        let (pool, mailboxes) = (Arc::clone(&self.pool), Arc::clone(&self.mailboxes));
-        let places = Arc::clone(&control.places);
-        control.leaving.spawn(async move {
-            let Live { id, backend, watch } = live;
-            if timeout(drain_max, backend.emptied()).await.is_err() {
-                warn!(
-                    backend = backend.name,
-                    connections = backend.live(),
-                    "drained long enough: reset"
-                );
-                mailboxes
-                    .iter()
-                    .for_each(|mailbox| mailbox.send(Command::Reset(Arc::clone(&backend))));
-                backend.emptied().await;
-            }
-            if let Some(watch) = watch {
-                watch.abort();
-            }
-            pool.forget(id);
-            *places.lock().unwrap_or_else(PoisonError::into_inner) &= !(1 << backend.slot);
-            info!(backend = backend.name, "removed");
-        });
     }
 
     fn give_listeners(&self, listeners: Vec<OwnedFd>) {

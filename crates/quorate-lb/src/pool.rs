@@ -193,11 +193,11 @@ impl Pool {
         id
     }
 
-    /// Stops choosing a backend. Its health checks continue until [`Pool::forget`].
-    pub(crate) fn leave(&self, id: MemberId) {
+    /// Records that a backend was removed from the configuration, or is back. Its health checks continue until [`Pool::forget`].
+    pub(crate) fn set_leaving(&self, id: MemberId, leaving: bool) {
         let mut inner = self.lock();
         if let Some(member) = inner.members.get_mut(&id) {
-            member.leaving = true;
+            member.leaving = leaving;
         }
         inner.judge_openness();
     }

@@ -86,6 +86,30 @@ async fn a_removed_backend_is_let_go_after_its_time() {
 }
 
 #[tokio::test]
+async fn a_removed_backend_that_returns_keeps_its_connections() {
+    let rig = Rig::new();
+    let fakes = rig.fakes(&["a", "b"]);
+    let both = rig.config(&[&fakes[0], &fakes[1]]);
+    let balancer = rig.balancer(both.clone()).await;
+    all_up(&balancer).await;
+    let mut held = hold(balancer.listen_address(), 10).await;
+    let on_a = held.iter().filter(|held| held.backend == "a").count() as u32;
+    assert!(on_a > 0);
+    let mut next = rig.config(&[&fakes[1]]);
+    let drain_max = Duration::from_millis(100);
+    next.connections.drain_max = drain_max;
+    balancer.reload(next).expect("taken");
+    assert_eq!(balancer.reload(both).expect("taken").added, ["a"]);
+    assert_eq!(balancer.status().backends.len(), 2);
+    tokio::time::sleep(3 * drain_max).await;
+    for held in &mut held {
+        held.alive().await.expect("not reset");
+    }
+    let a = backend(&balancer, "a");
+    assert_eq!((a.leaving, a.connections), (false, on_a));
+}
+
+#[tokio::test]
 async fn a_removed_backend_that_dies_is_still_reset() {
     let rig = Rig::new();
     let fakes = rig.fakes(&["a", "b"]);
