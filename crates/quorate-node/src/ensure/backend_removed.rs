@@ -15,9 +15,12 @@ use crate::{
     paths::Paths,
 };
 
-/// Time for open connections to end by themselves. Requests take far less. If a client keeps its connection open, the API server closes it when it
-/// stops, so a longer wait would not help.
+/// Time for open connections to end by themselves, as long as some still do.
 const CONNECTIONS_END_WITHIN: Duration = Duration::from_secs(15);
+
+/// If no connection has ended for this long, the rest are kept open by their clients. Only the API server can move those, when it stops, and it
+/// completes their requests first.
+const NONE_ENDS_FOR: Duration = Duration::from_millis(300);
 
 /// Time for another API server to be up. After a restart, it has to report three times that it is ready.
 const OTHER_UP_WITHIN: Duration = Duration::from_secs(20);
@@ -141,10 +144,10 @@ async fn lists_running(work: &Work<'_>, backend: &NodeName) -> bool {
     })
 }
 
-/// Waits until the backend's connections have ended, for a limited time. Returns how many are left: their clients had time to finish.
+/// Waits until the backend's connections have ended, or no more of them end. Returns how many are left.
 async fn connections_end(work: &Work<'_>, backend: &NodeName, within: Duration) -> u32 {
     let began = Instant::now();
-    let mut said = 0;
+    let (mut said, mut changed) = (0, began);
     loop {
         let status = told(work).await;
         let of = |b: &&balancer::Backend| b.leaving && b.name == backend.as_str();
@@ -153,11 +156,12 @@ async fn connections_end(work: &Work<'_>, backend: &NodeName, within: Duration) 
             .flat_map(|status| status.backends.iter().filter(of))
             .map(|backend| backend.connections)
             .sum();
-        if left == 0 || began.elapsed() >= within {
+        let are_kept = left == said && changed.elapsed() >= NONE_ENDS_FOR;
+        if left == 0 || are_kept || began.elapsed() >= within {
             return left;
         }
         if said != left {
-            said = left;
+            (said, changed) = (left, Instant::now());
             work.progress
                 .say(format!("{left} connections to {backend} are open"));
         }
@@ -236,6 +240,8 @@ mod tests {
         let socket = machine.paths.at(balancer::SOCKET);
         let running = answering(&socket, &STATUS.replace('\n', ""));
         assert_eq!(end(0).await, 2);
+        let kept = tokio::time::timeout(Duration::from_secs(30), end(60)).await;
+        assert_eq!(kept, Ok(2), "kept connections are not waited for");
         let (left, ()) = tokio::join!(end(60), async {
             tokio::task::yield_now().await;
             let mut status = running.status.lock().unwrap();

@@ -23,7 +23,6 @@ impl EndState for BackendRemoved {
 
     fn profile(&self) -> Profile<'_> {
         Profile {
-            // Open connections get 90 seconds to end.
             limit_s: 180,
             change: Needed::None,
             host: None,
