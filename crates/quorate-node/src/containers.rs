@@ -92,6 +92,39 @@ pub(crate) async fn running(tools: &Tools) -> Result<BTreeSet<String>, CommandEr
     list(tools, &["tasks", "list", "-q"]).await
 }
 
+/// The running sandboxes of the pod with that name. There are two while the kubelet replaces a pod that it does not know.
+///
+/// # Errors
+/// If containerd does not respond.
+pub(crate) async fn sandboxes(tools: &Tools, pod: &str) -> Result<BTreeSet<String>, CommandError> {
+    let filter = format!(
+        "labels.\"io.kubernetes.pod.name\"==\"{pod}\",labels.\"io.cri-containerd.kind\"==sandbox"
+    );
+    let all = list(tools, &["containers", "list", "-q", &filter]).await?;
+    Ok(&all & &running(tools).await?)
+}
+
+/// The ID of a container's process. `None`: it does not run.
+///
+/// # Errors
+/// If containerd does not respond.
+pub(crate) async fn process(tools: &Tools, id: &str) -> Result<Option<i32>, CommandError> {
+    let table = tools.run(ctr().args(["tasks", "list"])).await?.text()?;
+    Ok(process_in(&table, id))
+}
+
+fn process_in(table: &str, id: &str) -> Option<i32> {
+    table.lines().find_map(|line| {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            // A signal to a lower number would go to systemd, or to a group of processes.
+            [task, process, "RUNNING"] if task == id => {
+                process.parse::<i32>().ok().filter(|process| *process > 1)
+            }
+            _ => None,
+        }
+    })
+}
+
 /// Sends a signal to a container.
 ///
 /// # Errors
@@ -124,6 +157,13 @@ fn ids(text: &str) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_running_task_has_a_process() {
+        let table = "TASK  PID  STATUS  \na1  812  RUNNING\nb2  90  STOPPED\nc3  0  RUNNING\n";
+        let found = ["a1", "b2", "c3", "d4"].map(|id| process_in(table, id));
+        assert_eq!(found, [Some(812), None, None, None]);
+    }
 
     #[test]
     fn one_a_line() {

@@ -3,6 +3,7 @@
 //! Every action first checks the current state, and changes only what differs. It may be killed at any point and requested again. Files are written
 //! to a staging path and then renamed, keys before their certificates.
 
+mod api_server;
 mod authority;
 mod backed_up;
 mod backend;

@@ -2,8 +2,8 @@
 
 use quorate_plan::{Permit, state};
 
-use super::{Act, TOOL_WITHIN, Work, required};
-use crate::{command::Command, durable, error::ActionError};
+use super::{Act, TOOL_WITHIN, Work, api_server, required};
+use crate::{command::Command, durable, error::ActionError, shown};
 
 impl Act for state::Rebooted {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
@@ -14,6 +14,15 @@ impl Act for state::Rebooted {
         let now = durable::read_text(&boot)?.unwrap_or_default();
         if now.trim() != self.boot {
             return Ok(());
+        }
+        // systemd would stop it together with its etcd. A reboot must work without containerd, too.
+        if self.votes
+            && let Err(error) = api_server::stop(work).await
+        {
+            work.progress.say(format!(
+                "the API server's clients may notice the reboot: {}",
+                shown::chain(&error)
+            ));
         }
         work.progress.say("rebooting");
         work.tools

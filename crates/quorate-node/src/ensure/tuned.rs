@@ -44,7 +44,7 @@ impl Act for state::Tuned {
         }
         // The settings of an interrupted run may never become healthy.
         if let Some(previous) = durable::read_json(&work.paths.state(PREVIOUS))? {
-            roll_back(work, &self.node, &previous).await?;
+            roll_back(work, &previous).await?;
         }
         let applied = settings::applied(work.paths)?;
         // Each part needs the other one healthy: the kubelet replaces the pods, and reports to the API server.
@@ -84,7 +84,7 @@ async fn change(
     durable::write(&file, &json, 0o600)?;
     let changed = async {
         if texts != previous.texts || !texts.contains_key(KUBELET) {
-            switch(work, &state.node, &texts).await?;
+            switch(work, &texts).await?;
         }
         finish.await
     };
@@ -98,7 +98,7 @@ async fn change(
     };
     work.progress
         .say("the new settings are not healthy: rolling back");
-    let outcome = match roll_back(work, &state.node, &previous).await {
+    let outcome = match roll_back(work, &previous).await {
         Ok(()) => {
             "the previous settings are back and healthy: fix the cause, and run the command again"
                 .to_owned()
@@ -114,17 +114,17 @@ async fn change(
     })
 }
 
-async fn roll_back(work: &Work<'_>, node: &Peer, previous: &Previous) -> Result<(), ActionError> {
-    switch(work, node, &previous.texts).await?;
+async fn roll_back(work: &Work<'_>, previous: &Previous) -> Result<(), ActionError> {
+    switch(work, &previous.texts).await?;
     let names: Vec<&str> = previous.texts.keys().map(String::as_str).collect();
     settings::record(work.paths, &previous.applied, &names)?;
     Ok(durable::remove(&work.paths.state(PREVIOUS))?)
 }
 
-async fn switch(work: &Work<'_>, node: &Peer, texts: &Texts) -> Result<(), ActionError> {
+async fn switch(work: &Work<'_>, texts: &Texts) -> Result<(), ActionError> {
     match texts.get(KUBELET) {
         Some(text) => Box::pin(kubelet::switch(work, text)).await,
-        None => Box::pin(pods::switch(work, node, texts)).await,
+        None => Box::pin(pods::switch(work, texts)).await,
     }
 }
 

@@ -6,13 +6,13 @@ use std::{
     sync::Mutex,
 };
 
-use quorate_plan::{dry_run::FILES, kubeadm::Peer, observation::StaticPod, settings::API_SERVER};
+use quorate_plan::{dry_run::FILES, observation::StaticPod, settings::API_SERVER};
 use tokio::net::TcpStream;
 
 use super::{HEALTHY_WITHIN, Texts, read};
 use crate::{
     clients, containers, durable,
-    ensure::{ANSWER_WITHIN, Work, apiserver, own_api},
+    ensure::{ANSWER_WITHIN, Work, api_server, own_api},
     error::ActionError,
     facts::{self, maintenance::RESTARTING},
     shown,
@@ -25,10 +25,10 @@ const STARTS_MAX: usize = 3;
 /// next node could be stopped while the old etcd still runs here, and is about to stop too.
 type Replaced = BTreeMap<String, (String, BTreeSet<String>)>;
 
-pub(super) async fn switch(work: &Work<'_>, node: &Peer, texts: &Texts) -> Result<(), ActionError> {
+pub(super) async fn switch(work: &Work<'_>, texts: &Texts) -> Result<(), ActionError> {
     let record = work.paths.state(RESTARTING);
     let mut replaced: Replaced = durable::read_json(&record)?.unwrap_or_default();
-    let (mut changes, mut restarts_etcd) = (BTreeMap::new(), false);
+    let (mut changes, mut restarts) = (BTreeMap::new(), BTreeSet::new());
     for (pod, new) in texts {
         let old = read(work, pod)?;
         if old == *new {
@@ -40,16 +40,16 @@ pub(super) async fn switch(work: &Work<'_>, node: &Peer, texts: &Texts) -> Resul
             *started_with == digest(new) && !ids.is_disjoint(&now)
         });
         if !is_running {
-            restarts_etcd |= pod == "etcd";
+            restarts.insert(pod.as_str());
             replaced.insert(pod.clone(), (digest(&old), now));
         }
         changes.insert(pod.as_str(), new);
     }
     durable::write_json(&record, &replaced)?;
-    if restarts_etcd {
-        // It sends its remaining clients to the other API servers. They would otherwise wait for this etcd.
-        let old = signal_api_server(work, "SIGTERM").await?;
-        wait_until_closed(work, "the API server", apiserver(node), &old).await?;
+    let restarts_etcd = restarts.contains("etcd");
+    // Its clients would otherwise wait for this etcd.
+    if restarts_etcd || restarts.contains(API_SERVER) {
+        api_server::stop(work).await?;
     }
     for (pod, new) in changes {
         durable::write(&work.paths.manifest(pod), new.as_bytes(), 0o600)?;
@@ -58,7 +58,7 @@ pub(super) async fn switch(work: &Work<'_>, node: &Peer, texts: &Texts) -> Resul
         let address = ([127, 0, 0, 1], 2379).into();
         wait_until_closed(work, "etcd", address, &replaced["etcd"].1).await?;
         // Its watches would keep etcd from stopping for 30 s. The kubelet starts it again.
-        signal_api_server(work, "SIGKILL").await?;
+        api_server::end(work).await?;
     }
     // Each component exits while those before it are down.
     for pod in FILES {
@@ -128,17 +128,6 @@ async fn health(work: &Work<'_>, pod: &str) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-async fn signal_api_server(work: &Work<'_>, signal: &str) -> Result<BTreeSet<String>, ActionError> {
-    // Other clusters' API servers may run as pods on this node.
-    let own = &running(work, "kube-apiserver").await?
-        & &containers::of(work.tools, "kube-apiserver").await?;
-    for id in &own {
-        // It may have ended at this moment.
-        let _ = containers::signal(work.tools, id, signal).await;
-    }
-    Ok(own)
 }
 
 /// Waits until these containers no longer listen at an address.

@@ -18,7 +18,7 @@ use super::{HEALTHY_WITHIN, Staged, images::get_images, merge, previous::Previou
 use crate::{
     clients, containers,
     durable::{self, FileError},
-    ensure::{ANSWER_WITHIN, Act, Work, apiserver, own_api, required},
+    ensure::{ANSWER_WITHIN, Act, Work, api_server, apiserver, own_api, required},
     error::ActionError,
     facts, shown,
 };
@@ -142,6 +142,9 @@ async fn switch(
             continue;
         }
         replaced.extend(containers::of_pod(work.tools, &format!("{name}-{}", work.node)).await?);
+        if name == API_SERVER {
+            api_server::stop(work).await?;
+        }
         durable::write(&file, manifests[name].as_bytes(), 0o600)?;
         if name == API_SERVER {
             work.wait_for("the API server to stop", HEALTHY_WITHIN, || async {

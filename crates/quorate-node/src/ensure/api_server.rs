@@ -1,0 +1,216 @@
+//! Takes this host's API server out of service without failing a request of its HTTP/2 clients. Start at [`stop`]; `docs/design/upgrade.md` has the
+//! reasons.
+//!
+//! An API server that stops does two things at the same time: it begins to answer 503, and it sends GOAWAY. A request that it reads between the two
+//! fails. One that it has not read before the GOAWAY does not: the client sends it to another API server. So requests are held back meanwhile.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use quorate_plan::settings::API_SERVER;
+use tokio::{net::TcpStream, time::sleep};
+
+use super::{ANSWER_WITHIN, Work};
+use crate::{clients, command::Command, containers, error::ActionError, shown, utc};
+
+/// The nftables table that holds requests back.
+const TABLE: &str = "inet quorate_api_stop";
+
+/// How long requests are held back. The GOAWAY is encrypted, so it cannot be awaited; clients that have received it no longer wait. TCP repeats a
+/// held PING of Quorate's load balancer after 1.4 s, well before that takes the API server for frozen.
+const HOLD: Duration = Duration::from_secs(1);
+
+/// With `--shutdown-delay-duration`, the hold begins this long before the delay ends.
+const HOLD_LEAD: Duration = Duration::from_millis(200);
+
+/// The rules expire by themselves after this many seconds, in case this process is killed.
+const RULES_LAST_S: u64 = 3;
+
+/// Time for running requests to end. By default an API server also waits for its watches, which never end, and does not show when only they are left.
+const REQUESTS_END_WITHIN: Duration = Duration::from_secs(5);
+
+/// The time that the kubelet gives a static pod to stop.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
+
+/// Makes the API server send its clients away, and lets its running requests end. It may still serve watches afterwards: the next SIGTERM, from the
+/// kubelet or from systemd, ends it immediately.
+///
+/// Does nothing if it does not serve, or if no kubelet would start it again.
+pub(super) async fn stop(work: &Work<'_>) -> Result<(), ActionError> {
+    let facts = work.seen.host(work.node)?;
+    let manifests = facts.manifests.get()?;
+    let has_kubelet = (facts.units.get()?.get("kubelet")).is_some_and(|unit| unit.active);
+    let Some(address) = clients::apiserver_address(manifests).filter(|_| has_kubelet) else {
+        return Ok(());
+    };
+    if !accepts(address).await {
+        return Ok(());
+    }
+    let Some(id) = container(work).await? else {
+        return Ok(());
+    };
+    let Some(process) = containers::process(work.tools, &id).await? else {
+        return Ok(());
+    };
+    let flag = |name| clients::flag_of(manifests, API_SERVER, name);
+    let time = |name| flag(name).and_then(go_duration).unwrap_or_default();
+    let binds_one_address = flag("bind-address")
+        .and_then(|text| text.parse().ok())
+        .is_some_and(|bound: IpAddr| !bound.is_unspecified());
+
+    work.progress.say("stopping the API server");
+    let process = Pid::from_raw(process);
+    // It may have ended at this moment. `ctr` would take longer to start than the API server takes to send its GOAWAY.
+    let terminate = || _ = kill(process, Signal::SIGTERM);
+    let delay = time("shutdown-delay-duration").saturating_sub(HOLD_LEAD);
+    if !delay.is_zero() {
+        terminate();
+        sleep(delay).await;
+    }
+    let held = nft(work, &hold(address, binds_one_address, utc::now())).await;
+    if delay.is_zero() {
+        terminate();
+    }
+    match held {
+        Ok(()) => {
+            sleep(HOLD).await;
+            // The rules expire anyway.
+            let _ = nft(work, &format!("delete table {TABLE}")).await;
+        }
+        Err(error) => work.progress.say(format!(
+            "some requests may get 503, because nft cannot hold them back: {error}"
+        )),
+    }
+
+    // Neither wait is an error if its time is up: the caller ends the process in any case.
+    let closed = work.wait_for("the API server to stop", GRACE_PERIOD, || async {
+        match accepts(address).await && kill(process, None).is_ok() {
+            true => Err("it still accepts connections".to_owned()),
+            false => Ok(()),
+        }
+    });
+    let _ = closed.await;
+    let within = match time("shutdown-watch-termination-grace-period").is_zero() {
+        true => REQUESTS_END_WITHIN,
+        // It ends its watches, and exits after its last request.
+        false => GRACE_PERIOD,
+    };
+    let ended = work.wait_for("the API server's requests to end", within, || async {
+        match kill(process, None) {
+            Ok(()) => Err("it still runs".to_owned()),
+            Err(_) => Ok(()),
+        }
+    });
+    let _ = ended.await;
+    Ok(())
+}
+
+/// Ends the API server immediately. The kubelet starts it again.
+pub(super) async fn end(work: &Work<'_>) -> Result<(), ActionError> {
+    if let Some(id) = container(work).await? {
+        // It may have ended at this moment.
+        let _ = containers::signal(work.tools, &id, "SIGKILL").await;
+    }
+    Ok(())
+}
+
+/// The running container of the static pod. Other clusters' API servers may run as pods on this node.
+async fn container(work: &Work<'_>) -> Result<Option<String>, ActionError> {
+    let created = containers::created(work.tools, API_SERVER, work.node).await?;
+    let running = containers::running(work.tools).await?;
+    Ok(created.intersection(&running).next().cloned())
+}
+
+async fn accepts(address: SocketAddr) -> bool {
+    let connected = tokio::time::timeout(ANSWER_WITHIN, TcpStream::connect(address)).await;
+    matches!(connected, Ok(Ok(_)))
+}
+
+async fn nft(work: &Work<'_>, commands: &str) -> Result<(), String> {
+    let command = Command::new("nft", ANSWER_WITHIN).arg(commands);
+    let ran = work.tools.run(command).await;
+    ran.map(drop).map_err(|error| shown::chain(&error))
+}
+
+/// The rules that hold requests back from `now_s` on.
+///
+/// They drop only segments with PSH, which end a write, so the API server still gets acknowledgements for what it sends. New connections are refused,
+/// as they will be in a moment: one that completes its handshake after the GOAWAY would get 503 until the process ends. The API server's requests to
+/// itself must pass, and use its own address if it is bound to that. There is no set with a timeout, because older versions of `nft` crash on the
+/// sets of newer ones.
+fn hold(address: SocketAddr, binds_one_address: bool, now_s: u64) -> String {
+    let (ip, port) = (address.ip(), address.port());
+    let family = if ip.is_ipv4() { "ip" } else { "ip6" };
+    let (from, until) = (now_s.saturating_sub(1), now_s + RULES_LAST_S);
+    let mut rule = format!("add rule {TABLE} input {family} daddr {ip} tcp dport {port}");
+    if binds_one_address {
+        rule += &format!(" {family} saddr != {ip}");
+    }
+    rule += &format!(" meta time >= {from} meta time < {until}");
+    [
+        format!("add table {TABLE}"),
+        format!("flush table {TABLE}"),
+        format!("add chain {TABLE} input {{ type filter hook input priority 0; }}"),
+        format!("{rule} tcp flags & syn == syn reject with tcp reset"),
+        format!("{rule} tcp flags & psh == psh drop"),
+    ]
+    .join("; ")
+}
+
+/// Parses a duration in Go's notation, as `1m30s`, down to milliseconds.
+fn go_duration(text: &str) -> Option<Duration> {
+    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
+    let (mut rest, mut seconds) = (text, 0.0);
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(|letter| !is_number(letter))?);
+        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
+        let unit_s = match unit {
+            "h" => 3600.0,
+            "m" => 60.0,
+            "s" => 1.0,
+            "ms" => 0.001,
+            _ => return None,
+        };
+        seconds += number.parse::<f64>().ok()? * unit_s;
+        rest = after;
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rule_expires_and_names_only_the_api_server() {
+        for (address, binds_one_address, wanted) in [
+            ("10.0.0.1:6443", false, "ip daddr 10.0.0.1 tcp dport 6443"),
+            (
+                "[fd00::1]:443",
+                true,
+                "ip6 daddr fd00::1 tcp dport 443 ip6 saddr != fd00::1",
+            ),
+        ] {
+            let text = hold(address.parse().unwrap(), binds_one_address, 100);
+            let wanted = format!("input {wanted} meta time >= 99 meta time < 103 tcp flags");
+            assert_eq!(text.matches("add rule").count(), 2, "{text}");
+            assert_eq!(text.matches(&wanted).count(), 2, "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_of_go() {
+        for (text, ms) in [("70s", 70_000), ("1m30s", 90_000), ("1.5s", 1_500)] {
+            assert_eq!(go_duration(text), Some(Duration::from_millis(ms)), "{text}");
+        }
+        for text in ["5", "s", "-1s", "1d", "1.2.3s"] {
+            assert_eq!(go_duration(text), None, "{text}");
+        }
+    }
+}
