@@ -49,7 +49,12 @@ enum Name {
     Failover,
     /// Back up, verify, restore, recover and defragment, beside etcdctl and etcdutl: time, memory, and the gap in writes.
     Snapshot,
+    /// Upgrade three control-plane nodes to a patch release under load, beside `kubeadm upgrade` by hand, once: time, failed requests, and gaps.
+    Upgrade,
 }
+
+/// The patch release that `upgrade` goes to.
+const PATCH_RELEASE: &str = "1.35.12";
 
 /// The Python packages of Ansible and Mitogen.
 const ANSIBLE: &str = "ansible-core==2.19.14 mitogen==0.3.54";
@@ -69,6 +74,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Name::Convert => "bench-convert",
         Name::Failover => "bench-failover",
         Name::Snapshot => "bench-snapshot",
+        Name::Upgrade => "bench-upgrade",
         Name::Scale => return scale::run(rounds),
         Name::Lb => return bench_lb::run("compare", rounds),
         Name::LbSoak => return bench_lb::run("soak", rounds),
@@ -90,6 +96,11 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         | Name::Lb
         | Name::LbSoak => Vec::new(),
         Name::Orchestrate => plays(&mut progress)?,
+        Name::Upgrade => {
+            // The case finds it beside the other bundle.
+            build::bundle(&mut progress, &quorate, PATCH_RELEASE)?;
+            Vec::new()
+        }
     };
     let status = Command::new(program)
         .arg(case)

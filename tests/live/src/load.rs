@@ -1,7 +1,11 @@
 //! Sends requests to the API while a case runs: over new connections and a persistent one, with writes and a watch, from outside and through the
 //! endpoint. At the end it reads back all acknowledged writes. Start at [`Load::start`].
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Context, Result};
 use quorate_drill::{
@@ -22,6 +26,9 @@ const WRITES_MIN: usize = 50;
 
 /// The longest time that any stream of requests may go without a response while control-plane nodes come and go.
 const GAP_MAX: Duration = Duration::from_secs(5);
+
+/// The number of failed requests that are printed for each stream in each part.
+const FAILURES_SHOWN: usize = 5;
 
 /// Names of the request streams in reports.
 pub const STREAMS: [&str; 3] = ["new connections", "a kept connection", "writes"];
@@ -101,6 +108,18 @@ impl Load {
         Moment(self.probe.now())
     }
 
+    /// The current time as in journals: milliseconds since 1970.
+    pub fn unix_ms() -> u64 {
+        let since = SystemTime::UNIX_EPOCH.elapsed();
+        since.map_or(0, |since| since.as_millis() as u64)
+    }
+
+    /// Converts a past time of a journal.
+    pub fn at(&self, unix_ms: u64) -> Moment {
+        let ago = Duration::from_millis(Self::unix_ms().saturating_sub(unix_ms));
+        Moment(self.probe.now().saturating_sub(ago))
+    }
+
     /// Ends the load, reads all writes back, and checks the effect of each part of the case on clients. A part has a name and ends when the next one
     /// starts.
     pub fn finish(self, stage: &mut Stage, parts: &[(&str, Moment)]) -> Result<()> {
@@ -111,6 +130,44 @@ impl Load {
     pub fn finish_measured(self, stage: &mut Stage, part: (&str, Moment)) -> Result<[Summary; 3]> {
         let (mut parts, _) = self.end(stage, &[part], Harm::Failures)?;
         parts.pop().context("there is one part")
+    }
+
+    /// Like [`Load::finish`], but returns the results of each part. Prints when the longest gaps and the first failed requests were, by `stages`:
+    /// their titles, and when they began as in [`Load::at`].
+    pub fn finish_explained(
+        self,
+        stage: &mut Stage,
+        parts: &[(&str, Moment)],
+        stages: &[(String, u64)],
+    ) -> Result<Vec<[Summary; 3]>> {
+        let begins: Vec<Duration> = stages.iter().map(|(_, at)| self.at(*at).0).collect();
+        let when = |time: Duration| match begins.iter().rposition(|begin| *begin <= time) {
+            Some(at) => format!("{:.2?} into `{}`", time - begins[at], stages[at].0),
+            None => format!("{time:.2?} into the load"),
+        };
+        let (summaries, seen) = self.end(stage, parts, Harm::Failures)?;
+        for ((part, begin), streams) in parts.iter().zip(&summaries) {
+            let timelines = [&seen.new, &seen.kept, &seen.write];
+            for ((stream, timeline), summary) in STREAMS.into_iter().zip(timelines).zip(streams) {
+                let gap_began = begin.0 + Duration::from_millis(summary.gap_began_ms);
+                stage.say(&format!(
+                    "{part}: {stream}: the gap of {} ms began {}",
+                    summary.longest_gap_ms,
+                    when(gap_began)
+                ));
+                let samples = timeline.0.iter().filter(|sample| sample.ended > begin.0);
+                let failures = samples.filter_map(|sample| Some((sample, sample.error.as_ref()?)));
+                let count = summary.failed + summary.failed_after_retry;
+                for (sample, error) in failures.take(count.min(FAILURES_SHOWN)) {
+                    stage.say(&format!(
+                        "    sent {}, failed after {:.0?}: {error}",
+                        when(sample.sent),
+                        sample.ended - sample.sent
+                    ));
+                }
+            }
+        }
+        Ok(summaries)
     }
 
     /// Like [`Load::finish`], but returns all writes and events. There is only one part.

@@ -16,6 +16,7 @@ mod bench;
 mod bench_convert;
 mod bench_orchestrate;
 mod bench_snapshot;
+mod bench_upgrade;
 mod blocks;
 mod bring_up;
 mod certificates;
@@ -71,6 +72,7 @@ mod stage;
 mod tune;
 mod upgrade;
 mod upgrade_etcd;
+mod upgrade_patch;
 mod workload;
 
 use std::process::ExitCode;
@@ -182,6 +184,14 @@ const CASES: &[Case] = &[
         kubernetes: Some("1.35.4 1.36.3"),
         about: "under load: an upgrade is blocked, paused, rolled back on a control-plane node and on a worker, and completed",
         run: upgrade::run,
+    },
+    Case {
+        name: "upgrade-patch",
+        full: true,
+        budget_s: 600,
+        kubernetes: Some("1.35.4 1.35.12"),
+        about: "under load: a patch upgrade and a reboot of all nodes, without a failed request on an established connection",
+        run: upgrade_patch::run,
     },
     Case {
         name: "upgrade-existing",
