@@ -92,18 +92,6 @@ pub(crate) async fn running(tools: &Tools) -> Result<BTreeSet<String>, CommandEr
     list(tools, &["tasks", "list", "-q"]).await
 }
 
-/// The running sandboxes of the pod with that name. There are two while the kubelet replaces a pod that it does not know.
-///
-/// # Errors
-/// If containerd does not respond.
-pub(crate) async fn sandboxes(tools: &Tools, pod: &str) -> Result<BTreeSet<String>, CommandError> {
-    let filter = format!(
-        "labels.\"io.kubernetes.pod.name\"==\"{pod}\",labels.\"io.cri-containerd.kind\"==sandbox"
-    );
-    let all = list(tools, &["containers", "list", "-q", &filter]).await?;
-    Ok(&all & &running(tools).await?)
-}
-
 /// The ID of a container's process. `None`: it does not run.
 ///
 /// # Errors

@@ -3,20 +3,16 @@
 use std::{fs, path::Path};
 
 use quorate_base::releases::OBSOLETE_KUBELET_FLAG;
-use quorate_plan::{
-    Permit, dry_run::FILES, observation::UpgradePart, spec::Packages, state, version::Version,
-};
-use serde_json::Value;
+use quorate_plan::{Permit, observation::UpgradePart, spec::Packages, state, version::Version};
 
 use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous};
 use crate::{
     bundle::{Manifest, Role},
     command::{Command, SEARCH},
-    containers,
     durable::{self, FileError},
     ensure::{
-        Act, TOOL_WITHIN, Work, api_server, components, drained::is_ready, kubelet::reports_again,
-        own_node, packages, required,
+        Act, TOOL_WITHIN, Work, components, drained::is_ready, kubelet::reports_again, own_node,
+        packages, required,
     },
     error::ActionError,
     paths::Paths,
@@ -111,46 +107,7 @@ async fn replace(
         }
         None => {}
     }
-    // The UID of a static pod is a hash over all fields of Kubernetes' types. So a kubelet of another minor version takes the running ones for
-    // orphans, and kills them together, within two seconds.
-    let replaces_pods = state.votes
-        && own_node(work).await.is_ok_and(|node| {
-            reported_version(&node)
-                .and_then(Version::parse)
-                .is_some_and(|running| running.minor() != target.minor())
-        });
-    if replaces_pods {
-        api_server::stop(work).await?;
-        api_server::end(work).await?;
-    }
-    restart(work, |reported| reported == Some(target)).await?;
-    if replaces_pods {
-        orphans_have_ended(work).await?;
-    }
-    Ok(())
-}
-
-/// The kubelet only kills orphans after it has reached an API server. Clients must not return to one whose etcd is about to be killed.
-async fn orphans_have_ended(work: &Work<'_>) -> Result<(), ActionError> {
-    work.wait_for(
-        "the previous static pods to end",
-        HEALTHY_WITHIN,
-        || async {
-            for name in FILES {
-                let pod = format!("{name}-{}", work.node);
-                let sandboxes = containers::sandboxes(work.tools, &pod).await;
-                if sandboxes.map_err(|error| shown::chain(&error))?.len() > 1 {
-                    return Err(format!("{name} still runs"));
-                }
-            }
-            Ok(())
-        },
-    )
-    .await
-}
-
-fn reported_version(node: &Value) -> Option<&str> {
-    node["status"]["nodeInfo"]["kubeletVersion"].as_str()
+    restart(work, |reported| reported == Some(target)).await
 }
 
 /// Replaces programs that no package owns, where their owner has put them.
@@ -208,7 +165,9 @@ async fn restart(
             )));
         }
         let node = own_node(work).await?;
-        let reported = reported_version(&node).unwrap_or_default();
+        let reported = node["status"]["nodeInfo"]["kubeletVersion"]
+            .as_str()
+            .unwrap_or_default();
         match (is_expected(Version::parse(reported)), is_ready(&node)) {
             (true, true) => Ok(Ok(())),
             (true, false) => Err("it is not Ready".to_owned()),
