@@ -6,6 +6,7 @@ use quorate_plan::{
     Claim, Fence, HostState, InfraState, NodeName, Operator, Refusal, Request, Sealed,
     SecretTransfer, Seen,
     admit::Recipient,
+    certificates::{Question, Reply},
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
     wire::Outcome,
 };
@@ -69,6 +70,12 @@ pub trait Hosts {
         what: &SecretTransfer,
         to: &Recipient,
     ) -> Result<Sealed, HostError>;
+
+    /// Lets a host create signing requests, or check signed certificates. It needs no lock, because nothing changes.
+    ///
+    /// # Errors
+    /// If the host fails or does not respond.
+    async fn certificates(&self, on: &NodeName, question: &Question) -> Result<Reply, HostError>;
 
     /// Brings a host into an end state, and uploads missing files of the bundle. `progress` receives a line now and then.
     ///

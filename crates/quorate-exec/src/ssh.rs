@@ -8,6 +8,7 @@
 
 mod archives;
 mod binary;
+mod certificates;
 mod channel;
 pub mod command;
 mod config;
@@ -29,6 +30,7 @@ use quorate_base::escape;
 use quorate_plan::{
     Claim, Ensure, Fence, HostState, Missing, NodeName, Request, Sealed, SecretTransfer, Seen,
     admit::Recipient,
+    certificates::{Question, Reply},
     observation::{Fencing, HostReport, Look, Receipt},
     spec::EtcdDevice,
     state,
@@ -520,6 +522,10 @@ impl Hosts for SshHosts {
         let receipt = self.fetch(on, ensure, &mut progress).await?;
         let recipient = self.recipient_by(on, &Call::Ticket).await?;
         Ok(Ticket { recipient, receipt })
+    }
+
+    async fn certificates(&self, on: &NodeName, question: &Question) -> Result<Reply, HostError> {
+        self.ask_about_certificates(on, question).await
     }
 
     async fn seal(

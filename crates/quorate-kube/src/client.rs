@@ -31,6 +31,8 @@ pub(crate) struct Inner {
     authorization: Option<HeaderValue>,
     pub(crate) namespace: String,
     kept: Mutex<Option<Sender>>,
+    /// The server's certificate on the first shared connection.
+    certificate: std::sync::OnceLock<Vec<u8>>,
 }
 
 impl fmt::Debug for Client {
@@ -156,6 +158,7 @@ impl Client {
                 authorization,
                 namespace: config.namespace.clone(),
                 kept: Mutex::new(None),
+                certificate: std::sync::OnceLock::new(),
             }),
         })
     }
@@ -192,6 +195,11 @@ impl Client {
     /// Drops the shared connection, so that the next call opens a new one. Calls and watches in progress are not affected.
     pub async fn forget(&self) {
         *self.inner.kept.lock().await = None;
+    }
+
+    /// The certificate that the server showed for the first call, as DER. `None` before that, and without TLS.
+    pub fn certificate(&self) -> Option<&[u8]> {
+        self.inner.certificate.get().map(Vec::as_slice)
     }
 
     /// Opens a separate connection.
@@ -340,7 +348,14 @@ impl Inner {
             Some(Sender::Http2(_)) | None => {}
         }
         // Keep the lock while connecting, so that concurrent callers share the new connection instead of opening one each.
-        let Opened { sender, .. } = self.target.open(progress).await?;
+        let Opened {
+            sender,
+            certificate,
+            ..
+        } = self.target.open(progress).await?;
+        if let Some(certificate) = certificate {
+            self.certificate.get_or_init(|| certificate);
+        }
         if let Sender::Http2(sender) = &sender {
             *kept = Some(Sender::Http2(sender.clone()));
         }

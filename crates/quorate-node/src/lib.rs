@@ -4,8 +4,8 @@
 //! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to no other
 //! machines than this cluster's etcd members and API servers.
 //!
-//! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token` and `backup` contain plaintext
-//! secrets.
+//! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token`, `backup` and `external_ca`
+//! contain plaintext secrets.
 
 mod archive_dir;
 mod backup;
@@ -19,6 +19,7 @@ mod containers;
 mod durable;
 mod ensure;
 mod error;
+mod external_ca;
 mod facts;
 mod fence;
 pub mod frame;

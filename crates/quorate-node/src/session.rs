@@ -22,7 +22,7 @@ use crate::{
     durable::{self, FileError},
     ensure::{Progress, Work, act},
     error::ActionError,
-    facts,
+    external_ca, facts,
     fence::{FenceError, Fences, SessionLock},
     give::give,
     kubeadm::Private,
@@ -105,6 +105,9 @@ impl Session {
                     .map(Answer::Sealed),
                 Err(err) => Err(err),
             },
+            Call::Certificates(question) => {
+                external_ca::reply(&self.paths, &question).map(Answer::Certificates)
+            }
             Call::Ensure(request) => Box::pin(self.ensure(*request, progress)).await,
         };
         result.unwrap_or_else(|err| match err {

@@ -136,6 +136,7 @@ pub(crate) fn ready_api() -> ApiView {
         Seen::Unknown(Missing::not_looked("the API's contents"))
     }
     ApiView {
+        served_not_after: None,
         readyz: Readyz {
             ready: true,
             status: 200,

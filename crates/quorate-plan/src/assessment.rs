@@ -3,6 +3,7 @@
 //! Only observed facts count. Everything else is listed as unknown, and never assumed to be good.
 
 mod backups;
+mod certificates;
 mod components;
 mod endpoint_name;
 mod kubelet;
@@ -26,11 +27,9 @@ use crate::{
 };
 
 pub use backups::BACKUPS;
+pub use certificates::Expiry;
 pub use roles::{Role, RoleHolders};
 pub use sharing::SharedAddress;
-
-/// A certificate that is valid for fewer days is a problem. kubeadm issues leaf certificates for a year, and renews them with every upgrade.
-const CERTIFICATE_DAYS_MIN: i64 = 30;
 
 /// The state of the cluster, compared with its file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,27 +88,6 @@ pub struct Problem {
     pub on: String,
     /// What was expected and what was observed.
     pub what: String,
-}
-
-impl Expiry {
-    /// Whether `quorate certs renew` renews it. The kubelet renews its own certificate.
-    pub fn renewable(&self) -> bool {
-        self.file != "kubelet.conf"
-    }
-}
-
-/// The expiry of a certificate.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Expiry {
-    /// Time of expiry, in seconds since 1970.
-    pub not_after: i64,
-    /// Days left by the host's own clock.
-    pub days_left: i64,
-    /// The node that has the certificate.
-    pub node: NodeName,
-    /// Path below `/etc/kubernetes`.
-    pub file: String,
 }
 
 /// Compares the cluster with its file.
@@ -562,45 +540,9 @@ impl Judge<'_> {
     }
 
     fn expiry(&mut self) -> Option<Expiry> {
-        let mut nearest: Option<Expiry> = None;
-        for (node, ..) in self.intent.spec.machines() {
-            let Ok(facts) = self.seen.host(node) else {
-                continue;
-            };
-            let (Ok(machine), Ok(pki)) = (facts.machine.get(), facts.pki.get()) else {
-                continue;
-            };
-            for (file, certificate) in &pki.certificates {
-                let days_left =
-                    (certificate.not_after - (machine.clock_ms / 1000) as i64).div_euclid(86_400);
-                let expiry = Expiry {
-                    not_after: certificate.not_after,
-                    days_left,
-                    node: node.clone(),
-                    file: file.clone(),
-                };
-                if nearest.as_ref().is_none_or(|nearest| expiry < *nearest) {
-                    nearest = Some(expiry);
-                }
-            }
-        }
-        if let Some(expiry) = &nearest
-            && expiry.days_left < CERTIFICATE_DAYS_MIN
-        {
-            let when = match expiry.days_left {
-                ..0 => "has expired".to_owned(),
-                days => format!("expires in {days} days"),
-            };
-            let renew = match expiry.renewable() {
-                true => ": `quorate certs renew` renews it",
-                false => "",
-            };
-            let what = format!("{} {when}{renew}", expiry.file);
-            self.problems.push(Problem {
-                on: expiry.node.to_string(),
-                what,
-            });
-        }
+        let nearest = certificates::nearest(self.intent, self.seen);
+        self.problems
+            .extend(nearest.as_ref().and_then(Expiry::problem));
         nearest
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     MemberId, NodeName, Spec,
     backup::BackupDescription,
+    certificates::SignedCertificate,
     name::NameError,
     refusal_code::RefusalCode,
     restore::Restore,
@@ -113,6 +114,11 @@ impl Intent {
             },
             other @ (Cni::Flannel | Cni::None) => other.clone(),
         };
+        let mut goal = goal.clone();
+        if let Goal::RenewCertificates { signed, .. } = &mut goal {
+            // Each host gets its certificates with its step.
+            signed.values_mut().for_each(BTreeMap::clear);
+        }
         Self {
             spec: Spec {
                 name: spec.name.clone(),
@@ -138,7 +144,7 @@ impl Intent {
             },
             bundle: bundle.clone(),
             binary: binary.clone(),
-            goal: goal.clone(),
+            goal,
             accepted: accepted.clone(),
             removed_from_spec: removed_from_spec.clone(),
             own_recipients: own_recipients.clone(),
@@ -212,6 +218,9 @@ pub enum Goal {
         nodes: BTreeSet<NodeName>,
         /// A certificate that expires within this many days is renewed.
         within_days: u32,
+        /// Certificates of an external CA, by node and file. If there are any, they are installed instead, whenever the current ones expire.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        signed: BTreeMap<NodeName, BTreeMap<String, SignedCertificate>>,
     },
     /// Nodes are rebooted, one after the other. [`Goal::reboot`] creates this, because it looks up the boot IDs.
     Reboot {
@@ -430,12 +439,19 @@ impl fmt::Display for Goal {
                     .try_for_each(|node| write!(f, " --pause-after {node}"))?;
                 write_parallel(f, *parallel)
             }
-            Self::RenewCertificates { nodes, within_days } => {
+            Self::RenewCertificates {
+                nodes,
+                within_days,
+                signed,
+            } => {
                 f.write_str("certs renew")?;
                 for node in nodes {
                     write!(f, " {node}")?;
                 }
-                write!(f, " --expiring-within {within_days}")
+                match signed.is_empty() {
+                    true => write!(f, " --expiring-within {within_days}"),
+                    false => f.write_str(" --signed DIR"),
+                }
             }
         }
     }

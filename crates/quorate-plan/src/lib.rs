@@ -16,6 +16,7 @@ pub mod adopted;
 pub mod assessment;
 pub mod backup;
 pub mod bypass;
+pub mod certificates;
 pub mod cgroup;
 pub mod change;
 pub mod diagnostic;

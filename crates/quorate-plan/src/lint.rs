@@ -359,6 +359,7 @@ impl<'a> Reader<'a> {
             | HostState::LoadBalancer(_)
             | HostState::Keepalived(_)
             | HostState::Certificates(_)
+            | HostState::CertificatesInstalled(_)
             | HostState::CertificatesRenewed(_)
             | HostState::BootstrapArchived(_)
             | HostState::ControlPlane(_)

@@ -540,6 +540,9 @@ pub struct Certificate {
     pub not_after: i64,
     /// Subject alternative names, DNS and IP.
     pub sans: BTreeSet<String>,
+    /// SHA-256 of the certificate and the CAs that follow it, in DER, hex. `None`: this was not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
 }
 
 /// etcd's data on a host.

@@ -522,6 +522,24 @@ macro_rules! refusal_table {
         "without {node} the load balancer has no healthy target: {} others ({})",
         others.len(), list(others);
 
+    /// A host has to issue a certificate, but does not have the key of its CA.
+    ExternalCa = "external-ca" {
+        /// The host.
+        node: NodeName,
+        /// The missing keys, below `/etc/kubernetes`.
+        keys: BTreeSet<String>,
+    } => "{node} cannot issue certificates without {}: `quorate certs csr --out DIR` writes requests for your CA", list(keys);
+
+    /// A certificate from an external CA is missing, or cannot replace the current one.
+    CertificateRejected = "certificate-rejected" {
+        /// The host.
+        node: NodeName,
+        /// The file to renew, below `/etc/kubernetes`.
+        file: String,
+        /// What is wrong.
+        problem: String,
+    } => "cannot renew {file} on {node}: {problem}";
+
     /// The backup is of another cluster, or of another version.
     BackupMismatch = "backup-mismatch" {
         /// What differs.

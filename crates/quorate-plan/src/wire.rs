@@ -9,6 +9,7 @@ use crate::{
     ClusterName, NodeName, Observation,
     admit::{Recipient, Request, Sealed},
     backup::BackupSummary,
+    certificates::{Question, Reply},
     intent::{Claim, Fence},
     observation::{Fencing, HostReport, Look},
     refusal::Refusal,
@@ -85,6 +86,8 @@ pub enum Call {
         /// The recipient.
         to: Recipient,
     },
+    /// Create signing requests, or check signed certificates. Ends with [`Answer::Certificates`] or [`Answer::Failed`].
+    Certificates(Question),
     /// Reach an end state. The host answers with any number of [`Answer::Progress`], then [`Answer::Outcome`], [`Answer::Refused`], [`Answer::Busy`]
     /// or [`Answer::Failed`].
     Ensure(Box<Request>),
@@ -102,6 +105,8 @@ pub enum Answer {
     Recipient(Recipient),
     /// To [`Call::Seal`].
     Sealed(Sealed),
+    /// To [`Call::Certificates`].
+    Certificates(Reply),
     /// A line about the progress. The host has escaped it and limited its length, and the receiver does both again before it shows the line.
     Progress(String),
     /// The action succeeded, or was not needed.

@@ -316,6 +316,11 @@ fn set(world: &mut World, host: &NodeName, setting: &str) {
                 certificate.not_after = now_s + days * 86_400;
             }
         }
+        // The keys of CAs that are kept elsewhere: `external-ca=pki/ca.key,pki/etcd/ca.key`.
+        "external-ca" => {
+            let keys = given.into_iter().flat_map(|keys| keys.split(','));
+            machine.disk.pki.missing = keys.map(Into::into).collect();
+        }
         // A program that listens: `port=2379:etcd`.
         "port" => {
             let listens = given.map(|value| value.split_once(':').expect("PORT:PROGRAM"));

@@ -14,6 +14,7 @@
 //! | `! wake` | the suspended command continues |
 //! | `! forget` | this machine forgets the control-plane nodes of earlier cluster files |
 //! | `! damage FILE`, `! delete FILE` | changes or deletes a file |
+//! | `! sign DIR`, `! copy FILE FILE` | signs the requests in a folder as an external CA would, or copies a file |
 //! | `! nothing was done` | checks that the last command only observed the hosts |
 //! | `! remember`, `! unchanged` | checks that the lasting state of the cluster is the same as before |
 //! | `! power-off cp-2` | this and more events are in [`quorate_testkit::events`] |
@@ -361,6 +362,20 @@ async fn happen(lab: &Lab, event: &str) -> String {
         }
         ("delete", file) => fs::remove_file(lab.directory.join(file)).unwrap(),
         ("damage", file) => fs::write(lab.directory.join(file), "x").unwrap(),
+        ("copy", files) => {
+            let (from, to) = files.split_once(' ').unwrap();
+            fs::copy(lab.directory.join(from), lab.directory.join(to)).unwrap();
+        }
+        ("sign", folder) => {
+            let folder = lab.directory.join(folder);
+            let index = fs::read_to_string(folder.join("index.json")).unwrap();
+            let index: serde_json::Value = serde_json::from_str(&index).unwrap();
+            for entry in index["requests"].as_array().unwrap() {
+                let path = |key: &str| folder.join(entry[key].as_str().unwrap());
+                let request = fs::read_to_string(path("request")).unwrap();
+                fs::write(path("certificate"), request.replace(" REQUEST", "")).unwrap();
+            }
+        }
         ("nothing", "was done") => {
             assert_eq!(lab.shared.effects(), lab.effects_before.get(), "{event}");
         }

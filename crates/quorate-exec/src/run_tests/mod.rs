@@ -10,6 +10,7 @@ use quorate_plan::{
     Change, Claim, Ensure, Fence, Goal, HostState, InfraState, MemberId, Missing, NodeName, Place,
     Reason, Request, Sealed, SecretTransfer, Seen, Status,
     admit::Recipient,
+    certificates::{Question, Reply},
     intent::BundleRef,
     observation::{
         Cgroup, EtcdView, Fencing, HostFacts, HostReport, InfraView, MachineKind, Power, Target,
@@ -301,6 +302,10 @@ impl Hosts for &Fake {
             recipient: self.recipient(on).await?,
             receipt: None,
         })
+    }
+
+    async fn certificates(&self, on: &NodeName, _question: &Question) -> Result<Reply, HostError> {
+        self.answers(on).map(|()| Reply::default())
     }
 
     async fn seal(

@@ -221,6 +221,7 @@ mod tests {
     fn a_certificate_holds_while_it_is_valid_for_every_name() {
         let certificate = Certificate {
             not_after: 100,
+            digest: None,
             sans: ["a".to_owned(), "b".to_owned()].into(),
         };
         let names = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect();

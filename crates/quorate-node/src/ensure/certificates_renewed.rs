@@ -79,13 +79,6 @@ impl Expiring for state::CertificatesRenewed {
 
 async fn renew(work: &Work<'_>, wanted: &state::CertificatesRenewed) -> Result<(), ActionError> {
     let paths = work.paths;
-    if facts::authority_digest(paths)?.is_none() {
-        return Err(ActionError::unexpected(
-            "the private keys of the CAs on this host",
-            "at least one is missing",
-            "renew the certificates where the CA is, and copy them here",
-        ));
-    }
     let config = config(work, wanted).await;
     // It is on the file system on which the certificates are, so that they can be renamed into place.
     let root = paths.kubernetes(".quorate-renewal");
@@ -128,7 +121,8 @@ fn copy_to(paths: &Paths, root: &Path) -> Result<(), FileError> {
     ] {
         durable::private_folder(&root.join(folder))?;
     }
-    for name in CA_FILES {
+    // kubeadm skips the certificates of a CA without a key. The planner refuses if one of those expires.
+    for name in CA_FILES.into_iter().filter(|name| paths.pki(name).exists()) {
         let to = below(root, "pki").join(name);
         // kubeadm only reads them.
         fs::hard_link(paths.pki(name), &to).map_err(FileError::new("link", &to))?;
@@ -197,7 +191,7 @@ async fn cluster_configuration(work: &Work<'_>) -> Result<String, ActionError> {
 }
 
 /// Ends the components that still use their old certificate. The kubelet starts them again. Others lead meanwhile.
-async fn restart(work: &Work<'_>) -> Result<(), ActionError> {
+pub(super) async fn restart(work: &Work<'_>) -> Result<(), ActionError> {
     let outdated = facts::components(work.paths)?;
     let outdated = outdated.into_iter().filter(|(_, (_, outdated))| *outdated);
     for (component, (id, _)) in outdated {

@@ -14,6 +14,7 @@ mod bootstrap_archived;
 mod bootstrap_finished;
 mod bundle;
 mod certificates;
+mod certificates_installed;
 mod certificates_renewed;
 mod cluster_config;
 mod cluster_dns;

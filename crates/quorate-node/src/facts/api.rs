@@ -122,7 +122,11 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
     let readyz = readyz_of(readyz.map_err(ActionError::kube("/readyz"))?);
     let version = version.map_err(ActionError::kube("/version"))?;
     let version = version["gitVersion"].as_str().unwrap_or_default();
+    let served = client
+        .certificate()
+        .and_then(|der| x509_parser::parse_x509_certificate(der).ok());
     let view = ApiView {
+        served_not_after: served.map(|(_, served)| served.validity().not_after.timestamp()),
         version: shown::line(version.strip_prefix('v').unwrap_or(version)),
         nodes: waits(&readyz),
         endpoints: waits(&readyz),

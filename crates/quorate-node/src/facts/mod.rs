@@ -78,7 +78,8 @@ pub(crate) use objects::list;
 pub(crate) use outdated::look as components;
 pub(crate) use pki::{
     KUBECONFIGS, LEAVES, authority_digest, certificate_digest, hex, issued_by,
-    kubeconfig_certificate, look as certificates, public_key_hash, read_certificate, server_of,
+    kubeconfig_certificate, look as certificates, parse_certificate, public_key_hash,
+    read_certificate, server_of,
 };
 pub(crate) use ports::look as listening;
 pub(crate) use runtime::{

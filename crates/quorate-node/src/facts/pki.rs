@@ -133,7 +133,8 @@ pub(crate) fn read_certificate(path: &Path) -> Result<Option<Certificate>, FileE
         .transpose()
 }
 
-fn parse_certificate(path: &Path, bytes: &[u8]) -> Result<Certificate, FileError> {
+/// Like [`read_certificate`], for PEM in memory.
+pub(crate) fn parse_certificate(path: &Path, bytes: &[u8]) -> Result<Certificate, FileError> {
     let pem = pem(path, bytes)?;
     let certificate = x509(path, &pem)?;
     let mut sans = BTreeSet::new();
@@ -156,7 +157,13 @@ fn parse_certificate(path: &Path, bytes: &[u8]) -> Result<Certificate, FileError
             _ => {}
         }
     }
+    let mut digest = Sha256::new();
+    let blocks = Pem::iter_from_buffer(bytes).map_while(Result::ok);
+    for block in blocks.filter(|block| block.label == "CERTIFICATE") {
+        digest.update(&block.contents);
+    }
     Ok(Certificate {
+        digest: Some(hex(&digest.finalize())),
         not_after: certificate.validity().not_after.timestamp(),
         sans,
     })
@@ -316,7 +323,7 @@ impl Config {
                 .map_err(|_| FileError::senseless(path, "its certificate is not base64"));
         }
         match &user.client_certificate {
-            Some(file) => durable::read(&paths.at(file)),
+            Some(file) => durable::read(&paths.at(Path::new("/etc/kubernetes").join(file))),
             None => Ok(None),
         }
     }

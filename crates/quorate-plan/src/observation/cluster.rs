@@ -119,6 +119,9 @@ pub struct ApiView {
     pub readyz: Readyz,
     /// Its version, without `v`.
     pub version: String,
+    /// When the certificate that it serves expires, in seconds since 1970. `None`: this was not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_not_after: Option<i64>,
     /// Node objects.
     pub nodes: Seen<BTreeMap<NodeName, Node>>,
     /// Addresses of the `kubernetes` service. These are the API servers that consider themselves alive.

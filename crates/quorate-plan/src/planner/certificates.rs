@@ -1,21 +1,24 @@
 //! Renews the certificates of control-plane nodes, one node after the other. This also works while the API does not respond, because its certificates
-//! have expired: only the hosts themselves are asked.
+//! have expired: only the hosts themselves are asked. No node is drained, because neither its API server nor its etcd restarts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{draft::Draft, preflight};
 use crate::{
-    Intent, NodeName, Observation, Planning,
-    state::{self, HostState},
+    Intent, NodeName, Observation, Planning, Refusal,
+    certificates::{RENEWABLE, SignedCertificate},
+    observation::HostFacts,
+    state,
     step::{Reason, Step},
 };
 
-/// `nodes` are the control-plane nodes to renew. Empty: all of them.
+/// `nodes` are the control-plane nodes to renew. Empty: all of them. With `signed`, these certificates are installed, and the hosts issue none.
 pub(super) fn renew(
     intent: &Intent,
     seen: &Observation,
     nodes: &BTreeSet<NodeName>,
     within_days: u32,
+    signed: &BTreeMap<NodeName, BTreeMap<String, SignedCertificate>>,
 ) -> Planning {
     let mut draft = Draft {
         refused: preflight::held(intent, seen),
@@ -24,20 +27,56 @@ pub(super) fn renew(
     let control_plane_nodes = intent.spec.control_plane.keys();
     for node in control_plane_nodes.filter(|node| nodes.is_empty() || nodes.contains(*node)) {
         // Every host has to respond before the first one is changed.
-        if let Err(missing) = seen.host(node) {
-            draft.refuse(missing.into());
-            continue;
-        }
+        let facts = match seen.host(node) {
+            Ok(facts) => facts,
+            Err(missing) => {
+                draft.refuse(missing.into());
+                continue;
+            }
+        };
         let Some(peer) = intent.spec.peer(node) else {
             continue;
         };
-        let renewed = HostState::CertificatesRenewed(state::CertificatesRenewed {
-            node: peer,
-            within_days,
-        });
+        let step = if signed.is_empty() {
+            let renewed = state::CertificatesRenewed {
+                node: peer,
+                within_days,
+            };
+            if let Err(refusal) = can_issue(&renewed, facts) {
+                draft.refuse(refusal);
+            }
+            Step::on_host(node, renewed.into(), Reason::Expires)
+        } else if let Some(certificates) = signed.get(node) {
+            let installed = state::CertificatesInstalled {
+                node: peer,
+                certificates: certificates.clone(),
+            };
+            Step::on_host(node, installed.into(), Reason::Asked)
+        } else {
+            continue;
+        };
         let title = format!("Renew the certificates of {node}");
-        let step = Step::on_host(node, renewed, Reason::Expires);
         draft.stage(seen, &title, None, vec![step]);
     }
     draft.finish()
+}
+
+/// Checks that the host has the CA's key for every certificate that it has to renew.
+fn can_issue(wanted: &state::CertificatesRenewed, facts: &HostFacts) -> Result<(), Refusal> {
+    let pki = facts.pki.get()?;
+    let now_s = (facts.machine.get()?.clock_ms / 1000).cast_signed();
+    let expires = |file: &str| {
+        let certificate = pki.certificates.get(file);
+        certificate.is_some_and(|certificate| wanted.expires(file, certificate, now_s))
+    };
+    let keys: BTreeSet<String> = RENEWABLE
+        .into_iter()
+        .filter(|(file, ca)| pki.missing.contains(ca.key) && expires(file))
+        .map(|(_, ca)| ca.key.to_owned())
+        .collect();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let node = wanted.node.name.clone();
+    Err(Refusal::ExternalCa { node, keys })
 }

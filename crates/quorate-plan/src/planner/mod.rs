@@ -59,9 +59,11 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
         Goal::Unconvert => unconvert::plan(intent, seen),
         Goal::RetireOldAddress { quiet_for_s } => old_address::retire(intent, seen, *quiet_for_s),
         Goal::KeepOldAddress => old_address::keep(intent, seen),
-        Goal::RenewCertificates { nodes, within_days } => {
-            certificates::renew(intent, seen, nodes, *within_days)
-        }
+        Goal::RenewCertificates {
+            nodes,
+            within_days,
+            signed,
+        } => certificates::renew(intent, seen, nodes, *within_days, signed),
         Goal::Reboot { boots, parallel } => {
             maintain::plan(intent, seen, boots, *parallel, None, true)
         }

@@ -109,12 +109,31 @@ fn add(
         if let Some(refusal) = exceeded.filter(|refusal| !refusal.accepted(&intent.accepted)) {
             return Err(refusal);
         }
+        can_add_names(seen, &state)?;
         let visit = Visit {
             node,
             states: vec![state.into()],
             old_boot: None,
         };
         roll.add(draft, &[visit])?;
+    }
+    Ok(())
+}
+
+/// Refuses new names for the API server's certificate on a host that cannot issue it.
+fn can_add_names(seen: &Observation, state: &state::Tuned) -> Result<(), Refusal> {
+    use crate::certificates::{KUBERNETES, SERVING};
+    let node = &state.node.name;
+    // The step itself refuses a host that was not observed.
+    if let Ok(pki) = seen.host(node).and_then(|facts| facts.pki.get())
+        && pki.missing.contains(KUBERNETES.key)
+        && let Some(own) = pki.certificates.get(SERVING)
+        && !own.sans.is_superset(&state.sans)
+    {
+        return Err(Refusal::ExternalCa {
+            node: node.clone(),
+            keys: [KUBERNETES.key.to_owned()].into(),
+        });
     }
     Ok(())
 }

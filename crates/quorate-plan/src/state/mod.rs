@@ -15,6 +15,7 @@ mod bootstrap_archived;
 mod bootstrap_finished;
 mod bundle;
 mod certificates;
+mod certificates_installed;
 mod certificates_renewed;
 mod cluster_config;
 mod cluster_dns;
@@ -247,6 +248,7 @@ macro_rules! host_states {
             bootstrap_finished::BootstrapFinished = "foundingOver",
             bundle::Bundle = "bundle",
             certificates::Certificates = "certificates",
+            certificates_installed::CertificatesInstalled = "certificatesInstalled",
             certificates_renewed::CertificatesRenewed = "certificatesRenewed",
             cluster_config::ClusterConfig = "clusterConfig",
             cluster_dns::ClusterDns = "clusterDns",

@@ -111,6 +111,7 @@ fn ready(name: &str) -> HostFacts {
                 "pki/apiserver.crt".to_owned(),
                 Certificate {
                     not_after: 0,
+                    digest: None,
                     sans: BTreeSet::new(),
                 },
             )]),
@@ -153,6 +154,7 @@ pub fn ready_api(ready: bool) -> ApiView {
         Seen::Unknown(Missing::not_looked("the API's contents"))
     }
     ApiView {
+        served_not_after: None,
         readyz: Readyz {
             ready,
             status: if ready { 200 } else { 500 },

@@ -12,6 +12,7 @@ use quorate_plan::{
     Claim, Fence, HostState, InfraState, Missing, NodeName, Operator, Request, Sealed,
     SecretTransfer, Seen,
     admit::Recipient,
+    certificates::{Question, Reply},
     observation::{Fencing, HostReport, InfraView, Power, Target},
     wire::Outcome,
 };
@@ -385,6 +386,16 @@ impl Hosts for MemoryHosts {
             recipient,
             receipt: None,
         })
+    }
+
+    async fn certificates(&self, on: &NodeName, question: &Question) -> Result<Reply, HostError> {
+        self.0.pass(LATENCY).await;
+        if self.0.shared.now().silent(on) {
+            sleep(SILENCE).await;
+            return Err(unreachable(on, "no answer"));
+        }
+        let reply = self.0.shared.now().world.reply(on, question);
+        reply.map_err(|error| host_error(on, error))
     }
 
     async fn seal(

@@ -21,7 +21,7 @@ use super::{
     machine::Pod,
 };
 /// Lifetime of the leaf certificates that kubeadm issues: one year, in seconds.
-const CERTIFICATE_SECONDS: i64 = 365 * 86_400;
+pub(super) const CERTIFICATE_SECONDS: i64 = 365 * 86_400;
 
 impl Effect for state::Prepared {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
@@ -279,22 +279,6 @@ impl Effect for state::Worker {
     }
 }
 
-impl Effect for state::CertificatesRenewed {
-    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        let now_s = (world.now_ms / 1000) as i64;
-        let pki = &mut world.machine_mut(node).disk.pki;
-        if pki.authority.is_none() {
-            return Err(failed("there is no CA set to issue from"));
-        }
-        for (file, certificate) in &mut pki.certificates {
-            if self.expires(file, certificate, now_s) {
-                certificate.not_after = now_s + CERTIFICATE_SECONDS;
-            }
-        }
-        Ok(())
-    }
-}
-
 impl Effect for state::TokensDeleted {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         world.own_kube(node)?.tokens.clear();
@@ -375,7 +359,11 @@ impl World {
             } else {
                 own.clone().into()
             };
-            let certificate = Certificate { not_after, sans };
+            let certificate = Certificate {
+                not_after,
+                sans,
+                digest: None,
+            };
             disk.pki.certificates.insert(leaf.into(), certificate);
         }
         let local = format!("https://{}:6443", peer.address);

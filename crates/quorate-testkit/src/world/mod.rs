@@ -6,6 +6,7 @@
 
 pub mod act;
 mod bootstrap;
+mod certificates;
 mod effects;
 pub mod etcd;
 mod existing;

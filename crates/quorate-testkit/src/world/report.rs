@@ -252,6 +252,7 @@ impl World {
             )
         };
         Seen::now(Some(ApiView {
+            served_not_after: None,
             readyz,
             version,
             nodes: told(kube, || seen("nodes"), |kube| kube.nodes(self.now_ms)),

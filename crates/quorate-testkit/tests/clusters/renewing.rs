@@ -198,12 +198,38 @@ async fn the_lint_finds_restarts_without_a_permit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_served_certificate_counts_if_it_expires_before_the_files() {
+    let (shared, intent) = grown(Cluster::default()).await;
+    let mut seen = shared.world().observe(&intent);
+    let now_s = (shared.world().now_ms / 1000) as i64;
+    let mut problems = |days: i64| {
+        if let Some(quorate_plan::Seen::Known {
+            value: Some(api), ..
+        }) = seen.api.get_mut(&node("cp-2"))
+        {
+            api.served_not_after = Some(now_s + days * 86_400 + 3600);
+        }
+        let judged = quorate_plan::assessment::assess(&intent, &seen);
+        assert_eq!(judged.nearest_expiry.unwrap().served, days < 364);
+        let about = judged.problems.into_iter().map(|problem| problem.what);
+        about
+            .filter(|what| what.contains("that the API server serves"))
+            .collect::<String>()
+    };
+    assert_eq!(problems(400) + &problems(30), "");
+    assert!(problems(29).contains("expires in 29 days:"));
+    assert!(problems(7).contains("expires in 7 days:"));
+    assert!(problems(6).contains("expires in 6 days, which is urgent"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn certificates_are_renewed_on_one_node_after_the_other() {
     let (shared, mut intent) = grown(Cluster::default()).await;
     intent.bundle = Cluster::default().intent().bundle;
     intent.goal = Goal::RenewCertificates {
         nodes: BTreeSet::new(),
         within_days: 90,
+        signed: Default::default(),
     };
     let (seams, _handle) = shared.operator(operator(2), Script::none());
     assert!(approve(&seams, &intent).await.unwrap().is_empty());
@@ -231,6 +257,7 @@ async fn certificates_are_renewed_on_one_node_after_the_other() {
     let one = Goal::RenewCertificates {
         nodes: [node("cp-2")].into(),
         within_days: 90,
+        signed: Default::default(),
     };
     let one = Intent {
         goal: one,

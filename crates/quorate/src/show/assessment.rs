@@ -150,13 +150,13 @@ pub fn verdict(
             ..0 => "expired".to_owned(),
             days => format!("in {days} days"),
         };
-        let renew = match expiry.days_left < RENEW_BEFORE_DAYS && expiry.renewable() {
-            true => "; `quorate certs renew` renews it",
-            false => "",
+        let renew = match expiry.remedy() {
+            Some(remedy) if expiry.days_left < RENEW_BEFORE_DAYS => format!("; {remedy}"),
+            Some(_) | None => String::new(),
         };
         out += &format!(
             "  first certificate to expire: {} on {}, {when}{renew}\n",
-            escape::text(&expiry.file),
+            escape::text(expiry.name()),
             expiry.node,
         );
     }

@@ -314,9 +314,11 @@ impl Reach for &Lab {
         if let Some(seams) = self.next.take() {
             return Ok(seams);
         }
-        // One command connects again for each version on its way.
-        if matches!(intent.goal, quorate_plan::Goal::Upgrade { .. })
-            && let Some(running) = self.last.take()
+        // One command connects again for each version on its way, or after the hosts have checked signed certificates.
+        if matches!(
+            intent.goal,
+            quorate_plan::Goal::Upgrade { .. } | quorate_plan::Goal::RenewCertificates { .. }
+        ) && let Some(running) = self.last.take()
         {
             self.last.set(Some(running.clone()));
             return Ok(running.seams());

@@ -126,6 +126,7 @@ pub fn assess_existing(intent: &Intent, seen: &Observation) -> Adoption {
             _ => vec![Ok(Goal::RenewCertificates {
                 nodes: BTreeSet::new(),
                 within_days: 90,
+                signed: Default::default(),
             })],
         }
     };

@@ -1,0 +1,100 @@
+//! The certificate that expires first, in files and as API servers serve them. etcd reads its files for every connection, so it serves no others.
+
+use serde::{Deserialize, Serialize};
+
+use super::Problem;
+use crate::{
+    Intent, NodeName, Observation,
+    certificates::{KUBERNETES, RENEWABLE, SERVING},
+};
+
+/// A certificate that is valid for fewer days is a problem. kubeadm issues leaf certificates for a year.
+const PROBLEM_DAYS: i64 = 30;
+
+/// With fewer days left, the problem is urgent.
+const URGENT_DAYS: i64 = 7;
+
+/// The expiry of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Expiry {
+    /// Time of expiry, in seconds since 1970.
+    pub not_after: i64,
+    /// Days left by the host's own clock.
+    pub days_left: i64,
+    /// The node that has the certificate.
+    pub node: NodeName,
+    /// Path below `/etc/kubernetes`.
+    pub file: String,
+    /// The API server serves this certificate instead of the one in the file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub served: bool,
+    /// The key of its CA is not on the node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub external_ca: bool,
+}
+
+impl Expiry {
+    /// The certificate's name for users.
+    pub fn name(&self) -> &str {
+        match self.served {
+            true => "the certificate that the API server serves",
+            false => &self.file,
+        }
+    }
+
+    /// What renews it. `None`: the kubelet does that itself.
+    pub fn remedy(&self) -> Option<&'static str> {
+        match (self.file.as_str(), self.external_ca) {
+            _ if self.served => Some("it has not loaded pki/apiserver.crt, and its log shows why"),
+            ("kubelet.conf", false) => None,
+            ("kubelet.conf", true) => Some("your CA has to sign the kubelet's request"),
+            (_, false) => Some("`quorate certs renew` renews it"),
+            (_, true) => Some("`quorate certs csr --out DIR` writes the request for your CA"),
+        }
+    }
+
+    /// The problem, if it expires soon.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        let when = match self.days_left {
+            ..0 => "has expired".to_owned(),
+            days @ 0..URGENT_DAYS => format!("expires in {days} days, which is urgent"),
+            days @ URGENT_DAYS..PROBLEM_DAYS => format!("expires in {days} days"),
+            PROBLEM_DAYS.. => return None,
+        };
+        let remedy = self.remedy().map(|remedy| format!(": {remedy}"));
+        Some(Problem {
+            on: self.node.to_string(),
+            what: format!("{} {when}{}", self.name(), remedy.unwrap_or_default()),
+        })
+    }
+}
+
+/// The certificate that expires first, among all that were observed.
+pub(super) fn nearest(intent: &Intent, seen: &Observation) -> Option<Expiry> {
+    let machines = intent.spec.machines();
+    machines.filter_map(|(node, ..)| on(node, seen)).min()
+}
+
+fn on(node: &NodeName, seen: &Observation) -> Option<Expiry> {
+    let facts = seen.host(node).ok()?;
+    let pki = facts.pki.get().ok()?;
+    let now_s = (facts.machine.get().ok()?.clock_ms / 1000).cast_signed();
+    let expiry = |file: &str, not_after: i64, served| {
+        let listed = RENEWABLE.into_iter().find(|(name, _)| *name == file);
+        let ca = listed.map_or(KUBERNETES, |(_, ca)| ca);
+        Expiry {
+            not_after,
+            days_left: (not_after - now_s).div_euclid(86_400),
+            node: node.clone(),
+            file: file.to_owned(),
+            served,
+            external_ca: pki.missing.contains(ca.key),
+        }
+    };
+    let api = seen.api.get(node).and_then(|api| api.get().ok()?.as_ref());
+    let served = api.and_then(|api| Some(expiry(SERVING, api.served_not_after?, true)));
+    let files = pki.certificates.iter();
+    let files = files.map(|(file, certificate)| expiry(file, certificate.not_after, false));
+    files.chain(served).min()
+}
