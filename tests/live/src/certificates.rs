@@ -78,7 +78,7 @@ pub fn renewed(stage: &mut Stage, file: &str) -> Result<()> {
 }
 
 /// Issues certificates that are valid for this time, as an administrator would: in place, and without a restart.
-fn issue(stage: &Stage, file: &str, host: &str, period: &str) -> Result<()> {
+pub fn issue(stage: &Stage, file: &str, host: &str, period: &str) -> Result<()> {
     let version = format!("v{}", stage.kubernetes());
     let script = format!(
         "printf 'apiVersion: kubeadm.k8s.io/v1beta4\\nkind: ClusterConfiguration\\nkubernetesVersion: {version}\\n\

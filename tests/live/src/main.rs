@@ -42,6 +42,7 @@ mod dnf;
 mod drills;
 mod earlier_release;
 mod existing;
+mod external_ca;
 mod file_server;
 mod foreign;
 mod guard;
@@ -142,6 +143,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "certificates are renewed under a running API, and after all of them have expired",
         run: certificates::run,
+    },
+    Case {
+        name: "external-ca",
+        full: true,
+        budget_s: 300,
+        kubernetes: None,
+        about: "certificates are renewed by CSR while the keys of the CAs are not on the hosts",
+        run: external_ca::run,
     },
     Case {
         name: "existing",
