@@ -433,7 +433,7 @@ pub struct Machine {
     /// Whether SELinux is known to be enforcing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enforces_selinux: bool,
-    /// The version of a containerd that the host has before it gets components or joins.
+    /// The version of a containerd that the host has before it gets components. Workers that have joined do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containerd: Option<String>,
     /// UTC by this host's clock, in milliseconds since 1970.

@@ -173,7 +173,13 @@ pub(crate) async fn report(
         bootstrap,
         listening,
     } = files;
-    Box::pin(runtime::with_containerd(paths, &tools, &mut machine)).await;
+    Box::pin(runtime::with_containerd(
+        paths,
+        &tools,
+        session_cache,
+        &mut machine,
+    ))
+    .await;
     let mut report = HostReport {
         facts: HostFacts {
             machine,

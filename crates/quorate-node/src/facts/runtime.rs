@@ -17,7 +17,7 @@ use quorate_plan::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{PATIENCE, in_time, no_answer};
+use super::{PATIENCE, SessionCache, in_time, no_answer};
 use crate::{
     command::{Command, CommandError, Tools, installed},
     durable::{self, FileError},
@@ -126,18 +126,30 @@ pub(super) fn components(paths: &Paths) -> Result<Option<Components>, FileError>
     }))
 }
 
-/// Adds the version of a containerd that a host brings along. Nodes are not asked, because starting the program takes longer than any other fact.
-pub(super) async fn with_containerd(paths: &Paths, tools: &Tools, machine: &mut Seen<Machine>) {
-    if let Seen::Known { value, .. } = machine
-        && installed(paths, "containerd")
-        && !paths.state("components.json").exists()
-        && !paths.kubernetes("kubelet.conf").exists()
-    {
-        let version = containerd_version(tools, CONTAINERD_STARTS_WITHIN).await;
-        value.containerd = Some(match version {
+/// Adds the version of a containerd that Quorate has not configured. Starting the program takes longer than any other fact, so workers that have
+/// joined are not asked, and control-plane nodes once in a session: their replacement needs the version before it removes the member.
+pub(super) async fn with_containerd(
+    paths: &Paths,
+    tools: &Tools,
+    session_cache: &SessionCache,
+    machine: &mut Seen<Machine>,
+) {
+    let Seen::Known { value, .. } = machine else {
+        return;
+    };
+    if !installed(paths, "containerd") || paths.state("components.json").exists() {
+        return;
+    }
+    let ask = || async {
+        match containerd_version(tools, CONTAINERD_STARTS_WITHIN).await {
             Ok(Some(version)) => version.to_string(),
             Ok(None) | Err(_) => "of an unknown version".to_owned(),
-        });
+        }
+    };
+    if !paths.kubernetes("kubelet.conf").exists() {
+        value.containerd = Some(ask().await);
+    } else if paths.kubernetes("pki/etcd").exists() {
+        value.containerd = Some(session_cache.containerd.get_or_init(ask).await.clone());
     }
 }
 
@@ -341,6 +353,41 @@ mod tests {
         ] {
             assert_eq!(printed_version(text), expected.map(Version), "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_control_plane_node_of_another_tool_reports_its_containerd() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let host = testing::machine();
+        host.write("/bin/containerd", "#!/bin/sh\necho containerd x 1.7.24\n");
+        let executable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(host.paths.at("/bin/containerd"), executable).unwrap();
+        for path in [
+            "/etc/kubernetes/kubelet.conf",
+            "/etc/machine-id",
+            "/etc/os-release",
+            "/proc/meminfo",
+            "/proc/self/status",
+            "/proc/swaps",
+            "/proc/sys/kernel/hostname",
+            "/proc/sys/kernel/osrelease",
+            "/proc/sys/kernel/random/boot_id",
+            "/var/lib/x",
+        ] {
+            host.write(path, "x\n");
+        }
+        let mut tools = Tools::default();
+        tools.first = Some(host.paths.at("/bin"));
+        let session_cache = SessionCache::default();
+        let version = async || {
+            let mut machine = Seen::now(crate::facts::machine::look(&host.paths, "00").unwrap());
+            with_containerd(&host.paths, &tools, &session_cache, &mut machine).await;
+            machine.get().unwrap().containerd.clone()
+        };
+        assert_eq!(version().await, None, "a worker is not asked");
+        host.write("/etc/kubernetes/pki/etcd/ca.crt", "");
+        assert_eq!(version().await.as_deref(), Some("1.7.24"));
     }
 
     #[test]

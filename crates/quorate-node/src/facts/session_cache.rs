@@ -32,6 +32,8 @@ pub(crate) struct SessionCache {
     counters: Mutex<Option<Counters>>,
     /// The last search for objects that contain an old address.
     pub(super) address_search: AddressSearch,
+    /// The version of containerd on a control-plane node that another tool installed.
+    pub(super) containerd: tokio::sync::OnceCell<String>,
 }
 
 #[derive(Debug)]

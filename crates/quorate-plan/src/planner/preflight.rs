@@ -6,7 +6,7 @@ use quorate_base::releases::NEEDS_CONTAINERD_2_SINCE;
 use super::{draft::Draft, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
-    observation::{Cgroup, HostFacts, Machine, Power, Unit},
+    observation::{Cgroup, HostFacts, Machine, Power, Unit, VolumeContent},
     plan::Waiting,
     ports,
     seen::{Missing, Seen},
@@ -79,6 +79,41 @@ pub(super) fn refusals_of(
     found
 }
 
+/// The refusals that a control-plane node would get after the reset of its host, as far as they are known while it is a member.
+pub(super) fn refusals_after_reset(
+    intent: &Intent,
+    seen: &Observation,
+    node: &NodeName,
+) -> Vec<Refusal> {
+    // A dead member has to go in any case. Its host is checked when it responds.
+    let runs = matches!(power(seen, node), Some(Power::Running) | None);
+    let (true, Ok(facts)) = (runs, seen.host(node)) else {
+        return Vec::new();
+    };
+    let mut found = refusals_of(intent, seen, |host| host == node);
+    // The reset archives the node's files and data, readable or not, and stops its programs.
+    found.retain(|refusal| match refusal {
+        Refusal::DataLost { .. } | Refusal::EtcdVolume { .. } | Refusal::Missing { .. } => false,
+        Refusal::PortInUse { process, .. } => process != "etcd" && !process.starts_with("kube"),
+        _ => true,
+    });
+    let mut as_new = Vec::new();
+    if let Err(missing) = requirements(intent, seen, node, Role::ControlPlane, false, &mut as_new) {
+        as_new.push(missing.into());
+    }
+    if let Ok(Some(volume)) = facts.etcd_volume.get()
+        && matches!(
+            volume.content,
+            VolumeContent::Absent | VolumeContent::Other { .. }
+        )
+    {
+        as_new.extend(etcd_volume(node, facts).ok().flatten());
+    }
+    as_new.retain(|refusal| !refusal.accepted(&intent.accepted) && !found.contains(refusal));
+    found.extend(as_new);
+    found
+}
+
 fn host_refusals(
     intent: &Intent,
     seen: &Observation,
@@ -97,9 +132,45 @@ fn host_refusals(
         });
         return Ok(());
     }
-    let machine = facts.machine.get()?;
-    fitness(node, role, machine, found);
+    fitness(node, role, facts.machine.get()?, found);
     let joined = facts.kubeconfigs.get()?.contains_key("kubelet.conf");
+    requirements(intent, seen, node, role, joined, found)?;
+    ports_in_use(intent, node, role, facts, found)?;
+    // If another tool installed the node, etcd's data stays where it is.
+    if !situation::foreign(seen, node) {
+        found.extend(etcd_volume(node, facts)?);
+    }
+    if let (true, Some(marker)) = (role == Role::ControlPlane, &facts.etcd_data.get()?.marker)
+        && !facts.etcd_data.get()?.wal
+    {
+        found.push(Refusal::DataLost {
+            node: node.clone(),
+            member: marker.member,
+        });
+    }
+    if !intent.spec.hosts_file
+        && let Some(view) = facts.endpoint.get()?
+        && view.resolves.is_empty()
+    {
+        found.push(Refusal::EndpointUnresolved {
+            node: node.clone(),
+            name: intent.spec.endpoint.host.clone(),
+        });
+    }
+    Ok(())
+}
+
+/// What the cluster's components need of the host's system. Most of it is only asked of a host that has not `joined`.
+fn requirements(
+    intent: &Intent,
+    seen: &Observation,
+    node: &NodeName,
+    role: Role,
+    joined: bool,
+    found: &mut Vec<Refusal>,
+) -> Result<(), Missing> {
+    let facts = seen.host(node)?;
+    let machine = facts.machine.get()?;
     if role != Role::Balancer && !joined && made_here(intent, seen) && is_too_old(&machine.kernel) {
         let (major, minor) = KERNEL_MIN;
         found.push(Refusal::UnfitHost {
@@ -118,7 +189,8 @@ fn host_refusals(
         });
     }
     if role != Role::Balancer && !joined && intent.spec.official().is_some() {
-        for_official_components(node, &intent.spec.kubernetes, machine, found);
+        let runs = situation::foreign(seen, node);
+        for_official_components(node, &intent.spec.kubernetes, machine, runs, found);
     }
     // SELinux does not let systemd start a program below /var/lib. Where the load balancer is installed already, the owner has allowed that.
     if machine.enforces_selinux
@@ -159,36 +231,15 @@ fn host_refusals(
             seen: "swap in use: run `swapoff -a` there, and remove it from /etc/fstab".into(),
         });
     }
-    ports_in_use(intent, node, role, facts, found)?;
-    // If another tool installed the node, etcd's data stays where it is.
-    if !situation::foreign(seen, node) {
-        found.extend(etcd_volume(node, facts)?);
-    }
-    if let (true, Some(marker)) = (role == Role::ControlPlane, &facts.etcd_data.get()?.marker)
-        && !facts.etcd_data.get()?.wal
-    {
-        found.push(Refusal::DataLost {
-            node: node.clone(),
-            member: marker.member,
-        });
-    }
-    if !intent.spec.hosts_file
-        && let Some(view) = facts.endpoint.get()?
-        && view.resolves.is_empty()
-    {
-        found.push(Refusal::EndpointUnresolved {
-            node: node.clone(),
-            name: intent.spec.endpoint.host.clone(),
-        });
-    }
     Ok(())
 }
 
-/// Official components need a package manager. A containerd that the host has is kept, so it has to be recent enough.
+/// Official components need a package manager. A containerd that the host has is kept, so it has to be recent enough. `runs`: a node still needs it.
 fn for_official_components(
     node: &NodeName,
     kubernetes: &str,
     machine: &Machine,
+    runs: bool,
     found: &mut Vec<Refusal>,
 ) {
     let mut unfit = |expected: String, seen: String| {
@@ -211,11 +262,14 @@ fn for_official_components(
         && needs_second
         && Version::parse(version).is_none_or(|version| version < Version([2, 0, 0]))
     {
+        let way = if runs {
+            "upgrade it there first, for example with `quorate maintain`"
+        } else {
+            "remove its package there (`containerd` or `containerd.io`), and Quorate installs containerd 2"
+        };
         unfit(
             format!("containerd 2 or none, for Kubernetes {kubernetes}"),
-            format!(
-                "containerd {version}: remove its package there (`containerd` or `containerd.io`), and Quorate installs containerd 2"
-            ),
+            format!("containerd {version}: {way}"),
         );
     }
 }

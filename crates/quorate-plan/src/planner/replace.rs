@@ -145,6 +145,9 @@ fn draft_in_place(
             else {
                 return Ok(());
             };
+            for refusal in preflight::refusals_after_reset(intent, seen, node) {
+                draft.refuse(refusal);
+            }
             let voters = quorum.voter_count();
             let next = Some(node).filter(|_| leaving_node.votes() && voters == 3);
             convergence.remove(draft, &first, &leaving_node, voters, next, []);

@@ -1,12 +1,13 @@
 //! What hosts need for official components.
 
 use quorate_plan::{
-    plan,
+    Fence, Goal, Quorum, plan,
     spec::{Official, Packages},
 };
 use quorate_testkit::{
     World,
     fixture::{Cluster, node},
+    walk::{take, turns},
     world::Hardware,
 };
 
@@ -58,4 +59,54 @@ fn enforcing_selinux_is_refused_where_the_load_balancer_would_run() {
         refused[0].to_string().contains("setenforce 0"),
         "{refused:?}"
     );
+}
+
+#[test]
+fn a_member_stays_if_its_host_could_not_join_again() {
+    let cluster = Cluster {
+        local: false,
+        ..Cluster::default()
+    };
+    let mut intent = cluster.intent();
+    intent.spec.kubernetes = "1.36.3".into();
+    intent.bundle.kubernetes = "1.36.3".into();
+    intent.bundle.id = String::new();
+    intent.spec.packages = Some(Packages::official(Official::default(), "1.36.3"));
+    let mut world = World::new(&intent.spec);
+    let first = plan(&intent, &world.observe(&intent)).plan;
+    for (step, change) in turns(&first) {
+        take(&mut world, &intent, step, change, Fence(1)).unwrap();
+    }
+    let quorum = Quorum::of(&world.observe(&intent)).unwrap().unwrap();
+    let peer = intent.spec.peer(&node("cp-2")).unwrap();
+    intent.goal = Goal::Replace {
+        node: node("cp-2"),
+        with: None,
+        member: quorum.by_peer_url(&peer.peer_url()).map(|(id, _)| id),
+    };
+    let after = |change: fn(&mut Hardware)| {
+        let mut world = world.clone();
+        change(&mut world.machine_mut(&node("cp-2")).hardware);
+        plan(&intent, &world.observe(&intent))
+    };
+    let fit = after(|_| {});
+    assert_eq!(fit.refused, []);
+    assert!(!fit.plan.is_empty());
+    for (planning, words) in [
+        (
+            after(|host| host.containerd = Some("1.7.24".into())),
+            "containerd 1.7.24",
+        ),
+        (
+            after(|host| host.lacks_package_manager = true),
+            "apt or dnf",
+        ),
+        (after(|host| host.cpus = 1), "2 processors"),
+        (after(|host| host.disk_free_bytes = 3 << 30), "4 GiB"),
+        (after(|host| host.clock_off_ms = 9_000), "clock"),
+    ] {
+        let said: Vec<String> = planning.refused.iter().map(ToString::to_string).collect();
+        assert!(said.len() == 1 && said[0].contains(words), "{said:?}");
+        assert!(planning.plan.is_empty(), "{words}");
+    }
 }
