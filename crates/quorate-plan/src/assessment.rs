@@ -3,6 +3,7 @@
 //! Only observed facts count. Everything else is listed as unknown, and never assumed to be good.
 
 mod backups;
+mod balancer_hosts;
 mod components;
 mod endpoint_name;
 mod kubelet;
@@ -47,7 +48,8 @@ pub struct Assessment {
     /// Roles that have to stay available when a node is lost. Empty if etcd has no quorum.
     #[serde(default)]
     pub roles: Vec<RoleHolders>,
-    /// Whether the endpoint survives the loss of any one load balancer host. `None`: Quorate does not manage the load balancer.
+    /// Whether the endpoint survives the loss of any one load balancer host. `None`: Quorate does not manage the load balancer, or cannot
+    /// see what is behind the address that nodes use.
     pub survives_balancer_loss: Option<bool>,
     /// The shared address of the control-plane nodes, if there is one.
     pub shared_address: Option<SharedAddress>,
@@ -180,7 +182,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
         tolerance: roles::tolerance(&roles),
         roles,
         survives_balancer_loss: match &intent.spec.balancer {
-            BalancerSpec::Quorate { hosts } => Some(hosts.len() > 1),
+            BalancerSpec::Quorate { .. } => balancer_hosts::survive_a_loss(intent, seen),
             BalancerSpec::Shared { .. } => Some(sharing::several(intent, seen)),
             BalancerSpec::External | BalancerSpec::Dns | BalancerSpec::Nlb { .. } => None,
         },

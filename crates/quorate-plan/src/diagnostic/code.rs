@@ -267,7 +267,7 @@ If the only load balancer fails, the endpoint is unavailable: running pods conti
 the kubelets of workers, which become NotReady. `status` shows `survives the loss of the load balancer: no`.
 
 For a new cluster, let the control-plane nodes share an address: `balancer: { on: controlPlane, address: … }`. A second load balancer host only helps
-if you provide an address that moves between the two.";
+if the name has a DNS record for each host, or if you provide an address that moves between the two. `hostsFile: managed` names only the first host.";
     HostsFileUnused = "Q0503", "managed hosts file for an address", "\
 `hostsFile: managed` writes the endpoint's name into /etc/hosts. The endpoint here is an address, which needs no name, so nothing is written.";
     OneControlPlaneNode = "Q0504", "a single control-plane node", "\

@@ -54,7 +54,8 @@ fn healthy() {
     let world = grown(&intent);
     let assessment = assess(&intent, &world.observe(&intent));
     assert_eq!(assessment.health, Health::Healthy);
-    assert_eq!(assessment.survives_balancer_loss, Some(true));
+    // The managed line in /etc/hosts names only the first load balancer.
+    assert_eq!(assessment.survives_balancer_loss, Some(false));
     let expiry = assessment.nearest_expiry.expect("there are certificates");
     assert_eq!(expiry.days_left, 365);
 }
@@ -74,6 +75,31 @@ fn one_balancer_is_not_two() {
     let assessment = assess(&external, &grown(&external).observe(&external));
     assert_eq!(assessment.health, Health::Healthy, "{assessment:?}");
     assert_eq!(assessment.survives_balancer_loss, None);
+}
+
+#[test]
+fn two_load_balancers_only_help_if_nodes_use_both() {
+    let intent = Cluster {
+        balancers: 2,
+        local: false,
+        ..cluster()
+    }
+    .intent();
+    let mut world = grown(&intent);
+    let survives = |world: &World| assess(&intent, &world.observe(&intent)).survives_balancer_loss;
+    assert_eq!(survives(&world), Some(false), "one DNS record");
+
+    world.resolves = [[10, 9, 9, 9].into()].into();
+    assert_eq!(survives(&world), None, "an address of the owner");
+
+    let balancers = intent.spec.balancers();
+    world.resolves = balancers.map(|(_, machine)| machine.address).collect();
+    assert_eq!(survives(&world), Some(true), "a record for each");
+
+    let mut seen = world.observe(&intent);
+    let silent = Seen::Unknown(Missing::not_looked("host lb-2"));
+    seen.hosts.insert(node("lb-2"), silent);
+    assert_eq!(assess(&intent, &seen).survives_balancer_loss, Some(false));
 }
 
 #[test]

@@ -115,6 +115,18 @@ pub fn verdict(
         None => {}
     }
     match (assessment.survives_balancer_loss, &spec.balancer) {
+        (Some(false), BalancerSpec::Quorate { hosts }) if hosts.len() > 1 => {
+            out += &format!(
+                "  survives the loss of the load balancer: no, `{}` does not resolve to two working ones on every node\n",
+                spec.endpoint.host
+            );
+        }
+        (None, BalancerSpec::Quorate { .. }) => {
+            out += &format!(
+                "  survives the loss of the load balancer: unknown, only if you move the address of `{}` to another host\n",
+                spec.endpoint.host
+            );
+        }
         (Some(survives), _) => {
             let word = if survives { "yes" } else { "no" };
             out += &format!("  survives the loss of the load balancer: {word}\n");
@@ -126,7 +138,7 @@ pub fn verdict(
         (None, BalancerSpec::Nlb { .. }) => {
             out += "  load balancer: AWS, Quorate manages its targets\n"
         }
-        (None, BalancerSpec::Quorate { .. } | BalancerSpec::Shared { .. }) => {}
+        (None, BalancerSpec::Shared { .. }) => {}
     }
     if !assessment.undeclared_endpoint.is_empty() {
         out += &format!(
