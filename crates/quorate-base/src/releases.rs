@@ -92,6 +92,10 @@ pub const PEER_PROXY_SINCE: u32 = 36;
 /// The oldest patch release of each minor version of etcd from which its upgrade guide permits the next one. Older ones can bring removed members back.
 pub const ETCD_UPGRADES_FROM: [[u32; 3]; 2] = [[3, 5, 32], [3, 6, 11]];
 
+/// Official components run the second tag of etcd's image in place of the first, which is kubeadm's default and older than [`ETCD_UPGRADES_FROM`] allows
+/// for the next Kubernetes version.
+pub const OFFICIAL_ETCD: (&str, &str) = ("3.6.8-0", "3.6.11-0");
+
 /// A range of versions with a bug that affects the addition of a member.
 ///
 /// `why` recommends the version that etcd's own guide requires before an upgrade to 3.6: earlier patch releases forget promotions, or bring removed

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_base::releases::OFFICIAL_ETCD;
 use quorate_bundle::KubernetesVersion;
 use quorate_plan::image::canonical;
 
@@ -32,12 +33,16 @@ pub fn images(kubernetes: &str, repository: &str) -> Result<BTreeMap<String, Str
         .kubeadm_tags()
         .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
     let tag = version.tag();
+    let etcd = match OFFICIAL_ETCD {
+        (default, newer) if default == tags.etcd => newer,
+        _ => tags.etcd,
+    };
     let roles = [
         ("kube-apiserver", tag.as_str()),
         ("kube-controller-manager", tag.as_str()),
         ("kube-scheduler", tag.as_str()),
         ("kube-proxy", tag.as_str()),
-        ("etcd", tags.etcd),
+        ("etcd", etcd),
         ("coredns", tags.coredns),
         ("pause", tags.pause),
     ];
@@ -56,6 +61,9 @@ pub fn images(kubernetes: &str, repository: &str) -> Result<BTreeMap<String, Str
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::releases::SUPPORTED;
+    use quorate_plan::version::Version;
+
     use super::*;
 
     #[test]
@@ -73,6 +81,17 @@ mod tests {
         assert_eq!(own["pause"], "mirror:5000/k8s/pause:3.10.1");
         assert_eq!(own["flannel"], default["flannel"]);
         assert!(images("1.99.0", REPOSITORY).is_err());
+    }
+
+    #[test]
+    fn etcd_blocks_no_upgrade_to_the_next_minor_version() {
+        let etcd = |minor: u32| {
+            let images = images(&format!("1.{minor}.8"), REPOSITORY).unwrap();
+            Version::of_image(&images["etcd"]).unwrap()
+        };
+        for minor in SUPPORTED.skip(1) {
+            assert_eq!(etcd(minor - 1).blocks_etcd(etcd(minor)), None, "1.{minor}");
+        }
     }
 
     #[test]
