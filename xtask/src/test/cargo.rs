@@ -1,0 +1,203 @@
+//! Runs cargo's tests, and counts their results. Start at [`Test::workspace`].
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+
+use super::{Ready, Test};
+use crate::build;
+
+/// Number of seeds of the simulation: in the main tier, and with `--full`.
+const SEEDS: [&str; 2] = ["1500", "20000"];
+
+/// The crate of the simulated cluster.
+const MODEL: &str = "quorate-testkit";
+
+impl Test<'_> {
+    /// Runs the tests of all crates except the one whose tests run optimised in a separate step.
+    pub(super) fn workspace(&mut self, ready: Option<&Ready>) -> Result<()> {
+        let arguments = [
+            "test",
+            "--workspace",
+            "--exclude",
+            MODEL,
+            "--locked",
+            "--no-fail-fast",
+        ];
+        let mut environment = Vec::new();
+        if let Some(ready) = ready {
+            let bundle = ready.bundle(build::KUBERNETES)?;
+            environment = vec![
+                ("QUORATE_BUNDLE", bundle.to_path_buf()),
+                ("QUORATE_ETCD", bundle.join("bin/etcd")),
+                ("QUORATE_BINARY", ready.quorate.clone()),
+            ];
+        }
+        self.cargo_tests(
+            "Build the tests",
+            "Unit and snapshot tests",
+            &arguments,
+            // A skipped test passes and prints that it was skipped. The output is needed to count it.
+            &["--", "--show-output"],
+            &environment,
+        )
+    }
+
+    /// Runs everything that uses the simulated cluster, optimised: tests of plans and complete runs, the model checker with its full bounds, and the
+    /// simulation with thousands of seeds. The numbers of states and seeds are printed below the step.
+    pub(super) fn model(&mut self) -> Result<()> {
+        let arguments = [
+            "test",
+            "--profile",
+            "model",
+            "--package",
+            MODEL,
+            "--tests",
+            "--locked",
+            "--no-fail-fast",
+        ];
+        let environment = [
+            ("QUORATE_MODEL", PathBuf::from("whole")),
+            (
+                "QUORATE_SEEDS",
+                PathBuf::from(SEEDS[usize::from(self.options.full)]),
+            ),
+            // The simulation makes many small allocations. Larger caches for each thread reduce its time by a fifth.
+            (
+                "GLIBC_TUNABLES",
+                PathBuf::from("glibc.malloc.tcache_count=1000:glibc.malloc.tcache_max=65536"),
+            ),
+        ];
+        self.cargo_tests(
+            "Build the model",
+            "Model, simulation and runs in memory",
+            &arguments,
+            &["--", "--show-output"],
+            &environment,
+        )
+    }
+
+    /// Builds tests, runs them, and counts the results in the output of cargo's test runner. `more` are arguments for the test runner only.
+    fn cargo_tests(
+        &mut self,
+        build_title: &str,
+        title: &str,
+        arguments: &[&str],
+        more: &[&str],
+        environment: &[(&str, PathBuf)],
+    ) -> Result<()> {
+        let mut building = build::cargo(arguments);
+        self.progress.build(build_title, building.arg("--no-run"))?;
+        let mut tests = build::cargo(arguments);
+        tests.args(more);
+        tests.envs(environment.iter().map(|(name, value)| (name, value)));
+        let outcome = self.progress.run(title, &mut tests);
+        let log = crate::progress::log_path(title)?;
+        let text = std::fs::read_to_string(&log)
+            .with_context(|| format!("failed to read {}", log.display()))?;
+        let (passed, failed, ignored) = count(&text);
+        self.tally.add(passed, failed, ignored);
+        self.failures.extend(failures(&text));
+        for what in text
+            .lines()
+            .filter_map(|line| line.strip_prefix("SKIPPED: "))
+        {
+            self.skip(what.to_owned());
+        }
+        for what in text
+            .lines()
+            .filter_map(|line| line.strip_prefix("COUNTED: "))
+        {
+            eprintln!("    {what}");
+        }
+        if let Err(error) = outcome {
+            eprintln!("{error:#}");
+            self.failures.push(format!("{title}: {error:#}"));
+            self.tally.failed = self.tally.failed.max(1);
+        }
+        Ok(())
+    }
+}
+
+/// Adds up the results in the output of cargo's test runner: passed, failed, ignored.
+fn count(text: &str) -> (usize, usize, usize) {
+    let mut sum = (0, 0, 0);
+    for line in text
+        .lines()
+        .filter_map(|line| line.strip_prefix("test result: "))
+    {
+        let count = |what: &str| -> usize {
+            line.split([';', '.'])
+                .find_map(|part| part.trim().strip_suffix(what)?.trim().parse().ok())
+                .unwrap_or(0)
+        };
+        sum.0 += count("passed");
+        sum.1 += count("failed");
+        sum.2 += count("ignored");
+    }
+    sum
+}
+
+/// Maximum number of lines that are repeated of a failed test's output.
+const SAID_LINES: usize = 12;
+
+/// The failed tests in the output of cargo's test runner, each with the beginning of its own output.
+fn failures(text: &str) -> Vec<String> {
+    let mut failures = Vec::new();
+    let mut lines = text.lines().peekable();
+    while let Some(line) = lines.next() {
+        // A program with its own test runner only panics.
+        if line.starts_with("thread 'main'") && line.contains("panicked at") {
+            let said = lines.peek().copied().unwrap_or_default();
+            failures.push(format!("{line}\n{said}"));
+        }
+        let Some(name) = line
+            .strip_prefix("---- ")
+            .and_then(|line| line.strip_suffix(" stdout ----"))
+        else {
+            continue;
+        };
+        let mut said = Vec::new();
+        while let Some(line) =
+            lines.next_if(|line| !line.starts_with("---- ") && *line != "failures:")
+        {
+            if !line.trim().is_empty() && said.len() < SAID_LINES {
+                said.push(line);
+            }
+        }
+        // With `--show-output`, successful tests have such a section, too.
+        if text.contains(&format!("test {name} ... FAILED")) {
+            said.insert(0, name);
+            failures.push(said.join("\n"));
+        }
+    }
+    failures
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_tests_are_named_with_what_they_said() {
+        let text = "test well ... ok\ntest badly ... FAILED\n\nsuccesses:\n\n---- well stdout ----\nfine\n\n\nfailures:\n\n\
+                    ---- badly stdout ----\n\nthread 'badly' panicked at a.rs:1:1:\nno\n\n\nfailures:\n    badly\n\n\
+                    test result: FAILED. 1 passed; 1 failed;\n\
+                    thread 'main' (7) panicked at b.rs:1:1:\nneither\n";
+        assert_eq!(
+            failures(text),
+            [
+                "badly\nthread 'badly' panicked at a.rs:1:1:\nno",
+                "thread 'main' (7) panicked at b.rs:1:1:\nneither"
+            ]
+        );
+    }
+
+    #[test]
+    fn what_the_test_runner_says_is_counted() {
+        let text = "running 3 tests\n\
+                    test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s\n\
+                    test result: FAILED. 10 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1.20s\n";
+        assert_eq!(count(text), (13, 2, 1));
+    }
+}
