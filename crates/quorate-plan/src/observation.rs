@@ -8,14 +8,17 @@
 mod balancer;
 mod bootstrap;
 mod cluster;
+mod components;
 mod conversion;
 mod dry_run;
 mod endpoint;
+mod etcd_data;
 mod infra;
 mod kubelet;
 mod maintenance;
 mod manifest_fault;
 mod old_address;
+mod pki;
 mod restore;
 mod sharing;
 mod static_pods;
@@ -30,7 +33,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClusterName, MemberId, NodeName,
+    ClusterName, NodeName,
     intent::{Claim, Fence},
     restore::RestoreRecord,
     schedule::ScheduledBackups,
@@ -46,17 +49,20 @@ pub use crate::{
 pub use balancer::Balancer;
 pub use bootstrap::Bootstrap;
 pub use cluster::{ApiView, ClusterDns, EtcdView, Member, Node, Workload, alarm_of};
+pub use components::{Components, Package, Unit};
 pub use conversion::{
     ApiConversion, Backup, ConnectedClient, ConversionLook, HostConversion, LARGE_PACKETS_LOST,
     OriginalObjects, Receipt, Snapshot, Stored,
 };
 pub use dry_run::DryRun;
 pub use endpoint::{EndpointAnswer, EndpointView, HostsLine};
+pub use etcd_data::{EtcdData, MemberMark};
 pub use infra::{InfraView, MachineKind, Power, Target};
 pub use kubelet::{Arguments, Kubelet};
 pub use maintenance::{Maintenance, UpgradePart, UpgradeRecord};
 pub use manifest_fault::ManifestFault;
 pub use old_address::{OldAddress, OldAddressRule};
+pub use pki::{Certificate, Pki};
 pub use sharing::{Share, Sharing};
 pub use static_pods::StaticPod;
 pub use volume::{EtcdVolume, OwnVolume, VolumeContent, VolumeMark};
@@ -466,101 +472,6 @@ pub struct Fencing {
     pub claim: Option<Claim>,
     /// Whether the operator of the running operation is connected to this host now.
     pub connected: bool,
-}
-
-/// Installed components.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Components {
-    /// The bundle they came from.
-    pub bundle: String,
-    /// Files that differ from the installed ones: missing, or with another size or time.
-    pub differing: BTreeSet<String>,
-    /// [`crate::kubeadm::RuntimeSettings::digest`] of the settings with which containerd and the kubelet were configured.
-    pub configuration: String,
-    /// If the programs come from packages: those of [`crate::spec::Packages::NAMES`] that are installed now. `None`: the programs come from the
-    /// bundle.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub packages: Option<BTreeMap<String, Package>>,
-}
-
-/// An installed package.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Package {
-    /// Its version, with the revision.
-    pub version: String,
-    /// Whether it is held, so that no system upgrade changes it.
-    pub held: bool,
-}
-
-/// A systemd unit.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Unit {
-    /// `ActiveState` is `active`.
-    pub active: bool,
-    /// Whether it starts at boot.
-    pub enabled: bool,
-    /// `ActiveState/SubState`, for messages.
-    pub state: String,
-}
-
-impl Unit {
-    /// Whether systemd runs the unit or keeps trying to. A unit that crashes again and again is not active between two attempts.
-    pub fn kept_running(&self) -> bool {
-        let state = self.state.split('/').next().unwrap_or_default();
-        self.active || matches!(state, "activating" | "reloading" | "deactivating")
-    }
-}
-
-/// Certificates and keys of a control-plane node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Pki {
-    /// Digest of the public halves of the CA set (cluster, front proxy, etcd, service accounts), if the set and its private keys are complete.
-    /// `None`: the host has no complete set.
-    pub authority: Option<String>,
-    /// Missing files of the CA set, if others are there.
-    pub missing: BTreeSet<String>,
-    /// SHA-256 of the cluster CA's certificate in DER, hex, also on workers (`/etc/kubernetes/pki/ca.crt`).
-    pub cluster_ca: Option<String>,
-    /// Leaf certificates by path below `/etc/kubernetes` (also those inside kubeconfigs).
-    pub certificates: BTreeMap<String, Certificate>,
-    /// Components that started before the certificate in their kubeconfig was written. They read it only then.
-    #[serde(default)]
-    pub outdated: BTreeSet<String>,
-}
-
-/// A leaf certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Certificate {
-    /// Time of expiry, in seconds since 1970.
-    pub not_after: i64,
-    /// Subject alternative names, DNS and IP.
-    pub sans: BTreeSet<String>,
-}
-
-/// etcd's data on a host.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct EtcdData {
-    /// Whether there is a write-ahead log. If so, this host is or was a member.
-    pub wal: bool,
-    /// The member marker, which is stored outside the data: this host was a voter, in that cluster, with that ID. If the marker exists but the log
-    /// does not, the data is lost.
-    pub marker: Option<MemberMark>,
-}
-
-/// The marker of the empty-data guard.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct MemberMark {
-    /// etcd's cluster ID, as hex.
-    pub cluster_id: String,
-    /// The member's ID.
-    pub member: MemberId,
 }
 
 /// The response of an API server to `/readyz`.

@@ -1,0 +1,33 @@
+//! The certificates and keys on a host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Certificates and keys of a control-plane node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Pki {
+    /// Digest of the public halves of the CA set (cluster, front proxy, etcd, service accounts), if the set and its private keys are complete.
+    /// `None`: the host has no complete set.
+    pub authority: Option<String>,
+    /// Missing files of the CA set, if others are there.
+    pub missing: BTreeSet<String>,
+    /// SHA-256 of the cluster CA's certificate in DER, hex, also on workers (`/etc/kubernetes/pki/ca.crt`).
+    pub cluster_ca: Option<String>,
+    /// Leaf certificates by path below `/etc/kubernetes` (also those inside kubeconfigs).
+    pub certificates: BTreeMap<String, Certificate>,
+    /// Components that started before the certificate in their kubeconfig was written. They read it only then.
+    #[serde(default)]
+    pub outdated: BTreeSet<String>,
+}
+
+/// A leaf certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Certificate {
+    /// Time of expiry, in seconds since 1970.
+    pub not_after: i64,
+    /// Subject alternative names, DNS and IP.
+    pub sans: BTreeSet<String>,
+}
