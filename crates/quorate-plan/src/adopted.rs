@@ -264,9 +264,8 @@ impl Adopted {
         own: Option<IpAddr>,
         settings: &Settings,
     ) -> String {
-        let mut fields = self.fields();
+        let mut fields = settings.overlay(self.fields());
         for (path, pod) in COMPONENTS {
-            settings.of(pod).overlay(&mut fields, path);
             if let Some(component) = component(&mut fields, path) {
                 of_its_own(component, pod, own);
             }

@@ -2,6 +2,7 @@
 //! None of it is secret: [`SettingsSpec::load`] and the parser refuse keys, tokens and passwords.
 
 mod files;
+pub mod overlay;
 pub(crate) mod reserved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,7 @@ pub const FOLDER: &str = "/etc/kubernetes/settings";
 pub(crate) const AUDIT_LOGS: &str = "/var/log/kubernetes/audit";
 
 /// The names of Quorate's volumes begin with this.
-pub const VOLUME_PREFIX: &str = "quorate-";
+const VOLUME_PREFIX: &str = "quorate-";
 
 /// The settings in a cluster file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -172,47 +173,6 @@ impl Component {
         log.into_iter().chain(files).collect()
     }
 
-    /// Writes it into the section at `path` of a stored ClusterConfiguration. That may be older or newer than the running nodes, after a restore or
-    /// during a change.
-    pub(crate) fn overlay(&self, fields: &mut serde_json::Map<String, Value>, path: &str) {
-        if *self == NOTHING {
-            return;
-        }
-        let section = path.split('.').try_fold(fields, |above, key| {
-            above
-                .entry(key)
-                .or_insert_with(|| json!({}))
-                .as_object_mut()
-        });
-        let Some(section) = section else { return };
-        // Where the owner has mounted something, that stays.
-        for (key, own, identity) in [
-            ("extraArgs", self.extra_args(), "name"),
-            ("extraVolumes", self.extra_volumes(), "mountPath"),
-        ] {
-            let mut items = section
-                .get(key)
-                .and_then(Value::as_array)
-                .cloned()
-                .unwrap_or_default();
-            let place = |item: &Value| {
-                item[identity]
-                    .as_str()
-                    .map(|text| text.trim_end_matches('/').to_owned())
-            };
-            items.retain(|item| {
-                let name = item["name"].as_str().unwrap_or_default();
-                match key {
-                    "extraArgs" => !self.arguments.contains_key(name),
-                    _ => !name.starts_with(VOLUME_PREFIX),
-                }
-            });
-            let taken: Vec<_> = items.iter().map(place).collect();
-            items.extend(own.into_iter().filter(|item| !taken.contains(&place(item))));
-            section.insert(key.to_owned(), items.into());
-        }
-    }
-
     /// Its lines in a ClusterConfiguration. The lists are JSON, which is also valid YAML.
     pub(crate) fn lines(&self, indent: &str) -> String {
         [
@@ -224,28 +184,5 @@ impl Component {
         .map(|(key, list)| format!("{indent}{key}: {}\n", Value::from(list)))
         .collect::<Vec<_>>()
         .concat()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_settings_of_running_nodes_replace_stored_ones() {
-        let own = Component {
-            arguments: [("v".to_owned(), vec!["2".to_owned()])].into(),
-            files: [("a.yaml".to_owned(), "{}".to_owned())].into(),
-        };
-        let mut stored = json!({ "apiServer": {
-            "extraArgs": [{ "name": "v", "value": "1" }, { "name": "other", "value": "x" }],
-            "extraVolumes": [{ "name": "quorate-settings", "hostPath": "/old", "mountPath": FOLDER }],
-        }});
-        own.overlay(stored.as_object_mut().unwrap(), "apiServer");
-        let expected = json!({
-            "extraArgs": [{ "name": "other", "value": "x" }, { "name": "v", "value": "2" }],
-            "extraVolumes": own.extra_volumes(),
-        });
-        assert_eq!(stored["apiServer"], expected);
     }
 }

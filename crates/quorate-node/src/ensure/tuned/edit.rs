@@ -2,7 +2,10 @@
 
 use quorate_plan::{
     adopted::COMPONENTS,
-    settings::{Component, Settings, VOLUME_PREFIX},
+    settings::{
+        Component, Settings,
+        overlay::{is_quorates, not_mounted, replace, section},
+    },
     state,
 };
 use serde_json::{Value, json};
@@ -70,40 +73,6 @@ pub(super) fn manifest(
     Some(())
 }
 
-fn is_quorates(name: &str) -> bool {
-    name.starts_with(VOLUME_PREFIX)
-}
-
-/// The volumes of a component, except where the owner of the cluster has mounted something.
-fn not_mounted(component: &Component, mounts: &Value) -> Vec<Value> {
-    let mut volumes = component.extra_volumes();
-    for mount in mounts.as_array().into_iter().flatten() {
-        let path = mount["mountPath"].as_str().unwrap_or_default();
-        if !mount["name"].as_str().is_some_and(is_quorates) {
-            volumes.retain(|volume| volume["mountPath"] != path.trim_end_matches('/'));
-        }
-    }
-    volumes
-}
-
-/// Replaces the items of a list that have certain names. A list that has the new ones already stays as it is.
-fn replace(parent: &mut Value, key: &str, is_replaced: impl Fn(&str) -> bool, new: Vec<Value>) {
-    let items = parent.get(key).and_then(Value::as_array);
-    let items = items.cloned().unwrap_or_default();
-    let (old, mut kept): (Vec<Value>, Vec<Value>) = items
-        .into_iter()
-        .partition(|item| item["name"].as_str().is_some_and(&is_replaced));
-    // kubeadm leaves out `readOnly: false`.
-    let is_same = |(old, new): (&Value, &Value)| {
-        let mut fields = new.as_object().into_iter().flatten();
-        fields.all(|(key, value)| old[key] == *value || (old[key].is_null() && *value == false))
-    };
-    if old.len() != new.len() || !old.iter().zip(&new).all(is_same) {
-        kept.extend(new);
-        parent[key] = kept.into();
-    }
-}
-
 /// The stored ClusterConfiguration with the new settings instead of the old ones.
 pub(super) fn configuration(
     stored: &str,
@@ -117,16 +86,11 @@ pub(super) fn configuration(
         let Some(new) = new.settings.0.get(pod) else {
             continue;
         };
-        let section = section(&mut config, path)?;
-        let is_set = |name: &str| {
-            old.of(pod).arguments.contains_key(name) || new.arguments.contains_key(name)
-        };
-        replace(section, "extraArgs", is_set, new.extra_args());
-        let volumes = not_mounted(new, &section["extraVolumes"]);
-        replace(section, "extraVolumes", is_quorates, volumes);
+        new.overlay(old.of(pod), &mut config, path)
+            .ok_or_else(unusable)?;
     }
     for san in &new.sans {
-        let server = section(&mut config, "apiServer")?;
+        let server = section(&mut config, "apiServer").ok_or_else(unusable)?;
         let mut sans = server["certSANs"].as_array().cloned().unwrap_or_default();
         if !sans.iter().any(|one| one == san) {
             sans.push(san.as_str().into());
@@ -134,17 +98,6 @@ pub(super) fn configuration(
         }
     }
     Ok(config)
-}
-
-/// The mapping at a path of keys. It is created if it is missing.
-fn section<'a>(config: &'a mut Value, path: &str) -> Result<&'a mut Value, ActionError> {
-    path.split('.').try_fold(config, |above, key| {
-        let below = &mut above[key];
-        if below.is_null() {
-            *below = json!({});
-        }
-        below.is_object().then_some(below).ok_or_else(unusable)
-    })
 }
 
 /// A ClusterConfiguration as YAML.
