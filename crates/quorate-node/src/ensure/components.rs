@@ -19,6 +19,7 @@ use quorate_plan::{
 use super::{Act, TOOL_WITHIN, Work, official, packages};
 use crate::{
     bundle::{BundleFile, Manifest, Role},
+    command,
     command::Command,
     durable::{self, FileError},
     error::ActionError,
@@ -87,7 +88,13 @@ async fn with_a_bundle(
         set_up_containerd(work.paths, &state.runtime)?;
         packages::install(work, packages).await?;
     }
-    packages::runc(work).await?;
+    if !command::installed(work.paths, "runc") {
+        return Err(ActionError::unexpected(
+            "the program `runc`",
+            "it is not installed",
+            "install it with the system's packages (`apt install runc`)",
+        ));
+    }
     let (paths, state) = (work.paths.clone(), state.clone());
     tokio::task::spawn_blocking(move || match &state.packages {
         None => install(&paths, &state.bundle, &state.runtime),

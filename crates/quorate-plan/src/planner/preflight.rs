@@ -179,18 +179,13 @@ fn requirements(
             seen: machine.kernel.clone(),
         });
     }
-    // A package manager installs `runc` together with the components.
+    // The distribution's containerd package installs `runc` too.
     let bundled = intent.spec.packages.is_none();
-    if role != Role::Balancer
-        && !joined
-        && bundled
-        && machine.lacks_runc
-        && machine.lacks_package_manager
-    {
+    if role != Role::Balancer && !joined && bundled && machine.lacks_runc {
         found.push(Refusal::UnfitHost {
             node: node.clone(),
-            expected: "the program `runc`, or apt or dnf to install it".into(),
-            seen: "none of them: install runc there".into(),
+            expected: "the program `runc`".into(),
+            seen: "none: install it there (`apt install runc`, or `dnf install runc`)".into(),
         });
     }
     if role != Role::Balancer && !joined && intent.spec.official().is_some() {

@@ -93,16 +93,14 @@ fn unfit_hosts() {
         on("lb-1", |hardware| hardware.systemd = None),
         "refused (unfit-host): lb-1: expected systemd as the first process, seen another init\n"
     );
-    let bare = |hardware: &mut quorate_testkit::world::Hardware| {
-        hardware.lacks_runc = true;
-        hardware.lacks_package_manager = true;
-    };
     assert_eq!(
-        on("w-1", bare),
-        "refused (unfit-host): w-1: expected the program `runc`, or apt or dnf to install it, seen none of them: install runc there\n"
+        on("w-1", |hardware| hardware.lacks_runc = true),
+        "refused (unfit-host): w-1: expected the program `runc`, seen none: install it there (`apt install runc`, or `dnf install runc`)\n"
     );
-    assert_eq!(on("lb-1", bare), "planned\n");
-    assert_eq!(on("w-1", |host| host.lacks_runc = true), "planned\n");
+    assert_eq!(
+        on("lb-1", |hardware| hardware.lacks_runc = true),
+        "planned\n"
+    );
     // Workers and load balancer hosts need less.
     assert_eq!(on("w-1", |hardware| hardware.cpus = 1), "planned\n");
     assert_eq!(

@@ -153,21 +153,6 @@ pub(super) async fn of_the_distribution(work: &Work<'_>, name: &str) -> Result<(
     manager.install(Purpose::Install, &[name.to_owned()]).await
 }
 
-/// Ensures that `runc` is installed, which no bundle contains.
-pub(super) async fn runc(work: &Work<'_>) -> Result<(), ActionError> {
-    if installed(work.paths, "runc") {
-        return Ok(());
-    }
-    if Format::of(work.paths).is_none() {
-        return Err(ActionError::unexpected(
-            "the program `runc`, or `apt-get` or `dnf` to install it",
-            "none of them",
-            "install runc on this host",
-        ));
-    }
-    Box::pin(of_the_distribution(work, "runc")).await
-}
-
 /// Checks that the programs of the packages are the ones that run.
 fn nothing_in_the_way(paths: &Paths) -> Result<(), ActionError> {
     for folder in LOCAL {

@@ -90,17 +90,6 @@ pub(super) async fn installed_on(
     machine: &Machine,
     packages: &Packages,
 ) -> Result<(), ActionError> {
-    with_scripts(machine, async |work| {
-        install(work, packages).await.map(drop)
-    })
-    .await
-}
-
-/// Runs an action with the machine's scripts as its programs.
-async fn with_scripts(
-    machine: &Machine,
-    action: impl AsyncFn(&Work<'_>) -> Result<(), ActionError>,
-) -> Result<(), ActionError> {
     let mut tools = Tools::default();
     tools.first = Some(machine.paths.at("/bin"));
     testing::with_work_async(machine, "cp-1", async |work: &Work<'_>| {
@@ -116,27 +105,9 @@ async fn with_scripts(
             progress: &Progress(tokio::sync::mpsc::unbounded_channel().0),
             patience: work.patience,
         };
-        action(&work).await
+        install(&work, packages).await.map(drop)
     })
     .await
-}
-
-#[tokio::test]
-async fn runc_is_installed_where_it_is_missing() {
-    let ensure =
-        async |machine: &Machine| with_scripts(machine, async |work| runc(work).await).await;
-    let error = ensure(&testing::machine()).await.unwrap_err().to_string();
-    assert!(error.contains("none of them"), "{error}");
-
-    let machine = machine(&[]);
-    program(&machine, "/bin/apt-cache", "echo 'runc | 1.1.5 | x'\n");
-    ensure(&machine).await.unwrap();
-    let asked = machine.read("/asked");
-    assert!(asked.ends_with(" install runc\n"), "{asked}");
-
-    machine.write("/usr/sbin/runc", "");
-    ensure(&machine).await.unwrap();
-    assert_eq!(machine.read("/asked"), asked);
 }
 
 #[tokio::test]
