@@ -3,8 +3,8 @@
 //! Only observed facts count. Everything else is listed as unknown, and never assumed to be good.
 
 mod backups;
-mod certificates;
 mod balancer_hosts;
+mod certificates;
 mod components;
 mod endpoint_name;
 mod kubelet;
