@@ -152,8 +152,7 @@ pub async fn operate<H: Hosts, I: Infra, F: Frontend>(
     }
 }
 
-/// The operation that spreads cluster DNS after another one has moved pods, if that is all that the cluster needs. `seen` is the observation after
-/// [`settle`]. The plan has no other step, because the operator has not asked for `apply`.
+/// [`dns_spread`], if the operation of `intent` has moved pods.
 pub async fn dns_follow_up<H: Hosts, I: Infra>(
     world: &Environment<H, I>,
     intent: &Intent,
@@ -170,7 +169,20 @@ pub async fn dns_follow_up<H: Hosts, I: Infra>(
             | Goal::Restore { .. }
             | Goal::Convert { pause_after: None }
     );
-    if !moves_pods || !only_dns_is_on_one_node(intent, seen) {
+    if !moves_pods {
+        return None;
+    }
+    dns_spread(world, intent, seen).await
+}
+
+/// The operation that spreads cluster DNS, if that is all that the cluster needs. `seen` is the observation after [`settle`]. The plan has no other
+/// step, because the operator has not asked for `apply`.
+pub async fn dns_spread<H: Hosts, I: Infra>(
+    world: &Environment<H, I>,
+    intent: &Intent,
+    seen: &Observation,
+) -> Option<(Intent, Planned)> {
+    if !only_dns_is_on_one_node(intent, seen) {
         return None;
     }
     let mut intent = intent.clone();

@@ -1,5 +1,5 @@
 //! Prepares requests that another program relays to the hosts, such as a configuration management tool. [`next`] returns the next requests of an
-//! operation. [`provide`] executes the next steps that no host can do: changes of cloud load balancer targets.
+//! operation. [`provide`] executes the next steps that cannot be relayed: changes of cloud load balancer targets, and stages that are [`is_direct`].
 //!
 //! A round has one step for each host of a stage, because the next step of a host only starts after its current one was seen to be complete. The
 //! safety checks are the same as in a run: plan again, check the guard for the stage, take the lock on the host, and encrypt secrets for it. A host
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use quorate_base::escape;
 use quorate_plan::{
-    Claim, Ensure, Event, HostState, NodeName, Observation, Place, Request, Sealed, Stage, Status,
-    Step, admit,
+    Claim, Ensure, Event, HostState, NodeName, Observation, Place, Request, Sealed, Spec, Stage,
+    Status, Step, admit,
     event::Verdict,
     next::{self, Hold, Next},
     observation::Fencing,
@@ -38,7 +38,7 @@ pub struct Round {
     pub left: usize,
     /// The first open step of each host of the stage.
     pub asked: Vec<Asked>,
-    /// Open steps that need the provider. [`provide`] executes them.
+    /// Open steps that cannot be relayed. [`provide`] executes them.
     pub provider: Vec<Open>,
     /// The observations that all requests of this round share. They are not part of the single requests, see [`Round::whole`].
     pub peer_observations: Observation,
@@ -75,6 +75,19 @@ pub struct Asked {
     pub relayed: RelayedRequest,
 }
 
+/// Whether the operator's machine executes this stage itself, as in a run. A relay cannot tell a host that reboots from one that has failed, and its
+/// inventory lacks hosts that have left the cluster file. An operator's command may end the connection too.
+pub fn is_direct(stage: &Stage, spec: &Spec) -> bool {
+    stage
+        .steps
+        .iter()
+        .any(|step| match (&step.ensure, &step.on) {
+            (Ensure::Host(HostState::Rebooted(_) | HostState::Maintained(_)), _) => true,
+            (Ensure::Host(_), Place::Host(node)) => spec.machine(node).is_none(),
+            (Ensure::Host(_), Place::Operator) | (Ensure::Infra(_), _) => false,
+        })
+}
+
 /// Returns the next round of the operation whose lock `claim` describes, or `None` if nothing is left to do.
 ///
 /// Waits for a limited time while hosts boot, or while the control plane restarts after the previous round.
@@ -92,10 +105,11 @@ pub async fn next<H: Hosts, I: Infra>(
     let held = HeldLock::again(claim.clone());
     let mut provider = Vec::new();
     let mut by_host = Vec::new();
+    let direct = is_direct(&stage, &intent.spec);
     for (node, step) in firsts {
         match &step.ensure {
-            Ensure::Host(ensure) => by_host.push((node, ensure.clone(), step)),
-            Ensure::Infra(_) => provider.push(of_provider(step)?),
+            Ensure::Host(ensure) if !direct => by_host.push((node, ensure.clone(), step)),
+            Ensure::Host(_) | Ensure::Infra(_) => provider.push(of_provider(step)?),
         }
     }
     let tickets = side_by_side(
@@ -145,8 +159,8 @@ pub async fn next<H: Hosts, I: Infra>(
     }))
 }
 
-/// Executes the next steps of the operation that need the provider, and waits until they are complete. These are changes of cloud load balancer
-/// targets, which take minutes. Returns the number of steps, which is 0 if hosts have to act first.
+/// Executes the next steps of the operation that cannot be relayed, and waits until they are complete, which takes minutes. These are changes of
+/// cloud load balancer targets, or a whole stage that [`is_direct`]. Returns the number of steps, which is 0 if hosts have to act first.
 ///
 /// Uses the same code as a run: right before each request to the cloud, the guard checks it and the hosts confirm the lock.
 ///
@@ -160,12 +174,18 @@ pub async fn provide<H: Hosts, I: Infra>(
     let Some((next, firsts, mut observed)) = open_stage(world, claim).await? else {
         return Ok(0);
     };
-    let mut steps = Vec::new();
-    for (_, step) in firsts {
-        if let Ensure::Infra(_) = step.ensure {
-            steps.push(of_provider(step)?);
-        }
-    }
+    let steps: Vec<Step> = if is_direct(&next.stage, &claim.intent.spec) {
+        next.stage.steps.clone()
+    } else {
+        let steps = firsts.into_iter().map(|(_, step)| step);
+        steps
+            .filter(|step| matches!(step.ensure, Ensure::Infra(_)))
+            .collect()
+    };
+    let steps = steps
+        .into_iter()
+        .map(of_provider)
+        .collect::<Result<_, _>>()?;
     let stage = Stage {
         steps,
         ..next.stage
@@ -181,7 +201,7 @@ pub async fn provide<H: Hosts, I: Infra>(
     Ok(stage.steps.len())
 }
 
-/// Accepts steps for which a request to the provider is enough. Only a run creates machines, because it observes them while they boot.
+/// Accepts steps for which a request to a host or the provider is enough. Only a run creates machines, because it observes them while they boot.
 fn of_provider(step: Step) -> Result<Step, Verdict> {
     match &step.ensure {
         Ensure::Infra(infra) if !infra.is_about_target() => Err(failed(

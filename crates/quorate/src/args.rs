@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use quorate_plan::{Goal, intent::Checkpoint};
 
 use crate::{cluster::BackupPlace, commands, console::ColourChoice, exit::Exit, failure::Failure};
 
@@ -99,7 +98,7 @@ pub enum Command {
     Lock(commands::lock::Command),
     #[command(subcommand)]
     Step(commands::step::Command),
-    // The earlier names of `step next` and `step targets`.
+    // The earlier names of `step next` and `step run`.
     #[command(hide = true)]
     Requests(commands::requests::Arguments),
     #[command(hide = true)]
@@ -188,33 +187,6 @@ impl BackupArgument {
             folder: self.backup.as_ref().map(absolute).transpose()?,
             recipients: self.backup_recipient.clone(),
         })
-    }
-}
-
-/// What requests are to lead to.
-#[derive(Clone, Copy, Debug, Default, Args)]
-pub struct GoalArgument {
-    /// Convert an existing cluster with one control-plane node, as `quorate convert` does.
-    #[arg(long)]
-    convert: bool,
-    /// Roll a conversion back. Only possible while a single control-plane node votes.
-    #[arg(long, requires = "convert", conflicts_with = "pause_after")]
-    undo: bool,
-    /// Stop the conversion after this checkpoint: backup, certificate, configuration, cluster-info, kube-proxy or kubeconfigs.
-    #[arg(long, requires = "convert", value_name = "CHECKPOINT")]
-    pause_after: Option<Checkpoint>,
-}
-
-impl GoalArgument {
-    /// Converts the arguments to a goal.
-    pub fn goal(&self) -> Goal {
-        match (self.convert, self.undo) {
-            (false, _) => Goal::Converge,
-            (true, true) => Goal::Unconvert,
-            (true, false) => Goal::Convert {
-                pause_after: self.pause_after,
-            },
-        }
     }
 }
 

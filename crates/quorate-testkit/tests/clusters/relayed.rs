@@ -1,7 +1,7 @@
 //! Requests that another program relays to the hosts, such as an Ansible play. Executed round by round, they lead to the same state as a run. They
 //! can be abandoned after any round and continued by the next operator. No request is created for a step that would cost the quorum.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, num::NonZeroUsize};
 
 use quorate_exec::{
     Environment, Hosts as _, consider, fence,
@@ -9,7 +9,11 @@ use quorate_exec::{
     relayed::{self, Round},
 };
 use quorate_plan::{
-    Event, Goal, Intent, Operator, event::Verdict, intent::Checkpoint, spec::BringUp,
+    Event, Goal, HostState, Intent, Operator,
+    event::Verdict,
+    intent::{Checkpoint, HostCommand},
+    plan,
+    spec::BringUp,
 };
 use quorate_testkit::{
     World,
@@ -69,6 +73,13 @@ async fn hand_over(seams: &Seam, round: &Round) {
         );
         assert!(!one.differences.is_empty(), "{} stands", one.step.ensure);
         let request = round.whole(one).request;
+        assert!(
+            !matches!(
+                request.ensure,
+                HostState::Rebooted(_) | HostState::Maintained(_)
+            ),
+            "a relay would lose its connection"
+        );
         seams
             .hosts
             .ensure(&one.on, request, &mut drop)
@@ -82,7 +93,11 @@ async fn provided(seams: &Seam, held: &HeldLock, round: &Round) {
     let open = &round.provider;
     assert!(open.iter().all(|one| !one.differences.is_empty()));
     let steps = relayed::provide(seams, held.claim(), &mut |_| {}).await;
-    assert_eq!(steps, Ok(open.len()), "{}", round.stage.title);
+    let expected = match relayed::is_direct(&round.stage, &held.claim().intent.spec) {
+        true => round.stage.steps.len(),
+        false => open.len(),
+    };
+    assert_eq!(steps, Ok(expected), "{}", round.stage.title);
 }
 
 /// Executes at most `rounds_max` rounds until nothing is left to do. Returns the number of rounds.
@@ -98,6 +113,13 @@ async fn play(shared: &Shared, intent: &Intent, run: u32, rounds_max: usize) -> 
         };
         let nothing = round.asked.is_empty() && round.provider.is_empty();
         assert!(!nothing, "{}", round.stage.title);
+        for one in &round.asked {
+            assert!(
+                intent.spec.machine(&one.on).is_some(),
+                "no inventory has {}",
+                one.on
+            );
+        }
         hand_over(&seams, &round).await;
         if !round.provider.is_empty() {
             provided(&seams, &held, &round).await;
@@ -337,4 +359,59 @@ async fn rounds_take_a_conversion_back() {
     assert!(back > 0, "there is something to take back");
     let run = apply(&shared, &undo, operator(4), Script::none()).await;
     assert_eq!((run.verdict, run.effects), (Some(Verdict::Done), 0));
+}
+
+async fn running(cluster: Cluster) -> (Shared, Intent) {
+    let shared = Shared::new(World::new(&cluster.spec()));
+    let run = apply(&shared, &cluster.intent(), operator(1), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    shared.rest().await;
+    (shared, cluster.intent())
+}
+
+/// Plays to the end, which takes at least one round, and checks that the goal is reached.
+pub(crate) async fn play_all(shared: &Shared, intent: &Intent, run: u32) {
+    let rounds = play(shared, intent, run, ROUNDS_MAX).await;
+    assert!((1..ROUNDS_MAX).contains(&rounds), "{rounds} rounds");
+    shared.rest().await;
+    let planning = plan(intent, &shared.world().observe(intent));
+    assert_eq!(planning.refused, []);
+    assert_eq!(planning.plan.stages, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_maintain_and_reboot_all_nodes() {
+    for cluster in [given(), behind_nlb(), behind_a_shared_address()] {
+        let (shared, mut intent) = running(cluster).await;
+        let nodes = ["cp-1", "cp-2", "cp-3", "w-1"].map(node).into();
+        let command = HostCommand {
+            id: "first".into(),
+            words: vec!["true".into()],
+            timeout_s: 60,
+        };
+        let seen = shared.world().observe(&intent);
+        intent.goal = Goal::maintain(&nodes, NonZeroUsize::MIN, command, true, &seen).unwrap();
+        // The first play is given up while a node is out of service.
+        assert_eq!(play(&shared, &intent, 2, 3).await, 3);
+        play_all(&shared, &intent, 3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_remove_a_worker_that_left_the_file() {
+    let (shared, mut intent) = running(given()).await;
+    intent.removed_from_spec = std::mem::take(&mut intent.spec.workers);
+    intent.goal = Goal::Remove { node: node("w-1") };
+    play_all(&shared, &intent, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_remove_control_plane_nodes_that_left_the_file() {
+    let five = Cluster {
+        control_plane_nodes: 5,
+        ..given()
+    };
+    let (shared, _) = running(five).await;
+    play_all(&shared, &given().intent_after(&five), 2).await;
+    assert_eq!(shared.world().ready().len(), 3);
 }

@@ -183,3 +183,11 @@ async fn the_only_node_continues_without_its_api() {
         .unwrap();
     assert_eq!(next.stage.title, "Finish or roll back the upgrade of cp-1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn relayed_rounds_upgrade_all_nodes() {
+    let (world, intent) = running(Cluster::default()).await;
+    let shared = Shared::new(world);
+    crate::relayed::play_all(&shared, &intent, 2).await;
+    assert!(has_new_api_servers(&shared.world()));
+}

@@ -1,7 +1,7 @@
 //! `quorate certs`: renews the certificates of control-plane nodes.
 
 use clap::{Args, Subcommand};
-use quorate_plan::{Goal, NodeName};
+use quorate_plan::{Goal, NodeName, Spec};
 
 use super::verb;
 use crate::{
@@ -9,6 +9,9 @@ use crate::{
     failure::Failure,
     reach::{Reach, wanted},
 };
+
+/// Default of `--expiring-within`.
+pub(super) const WITHIN_DAYS: u32 = 90;
 
 /// Renew the certificates of control-plane nodes.
 #[derive(Debug, Subcommand)]
@@ -36,7 +39,7 @@ pub struct RenewArguments {
     /// The control-plane nodes. Default: all of them.
     nodes: Vec<NodeName>,
     /// Renew the certificates of a node if one of them expires within this many days.
-    #[arg(long, value_name = "DAYS", default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = WITHIN_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     expiring_within: u32,
     #[command(flatten)]
     verb: verb::VerbArguments,
@@ -56,9 +59,16 @@ pub async fn run(
     verb.check("certs renew", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
-    let control_plane_nodes = &cluster.spec.control_plane;
-    if let Some(other) = arguments
-        .nodes
+    let goal = goal(&cluster.spec, &arguments.nodes, arguments.expiring_within)?;
+    let intent = wanted(&cluster, goal, &verb.accept.accept, reach).await?;
+    let world = reach.world(&cluster, &intent).await?;
+    verb::run(verb, &cluster, &intent, &world, console, reach).await
+}
+
+/// The renewal on these control-plane nodes, or on all if none is named.
+pub(super) fn goal(spec: &Spec, nodes: &[NodeName], within_days: u32) -> Result<Goal, Failure> {
+    let control_plane_nodes = &spec.control_plane;
+    if let Some(other) = nodes
         .iter()
         .find(|node| !control_plane_nodes.contains_key(*node))
     {
@@ -66,11 +76,8 @@ pub async fn run(
         return Err(Failure::usage(format!("{other} is no control-plane node"))
             .hint(format!("the cluster file names {}", names.join(", "))));
     }
-    let goal = Goal::RenewCertificates {
-        nodes: arguments.nodes.iter().cloned().collect(),
-        within_days: arguments.expiring_within,
-    };
-    let intent = wanted(&cluster, goal, &verb.accept.accept, reach).await?;
-    let world = reach.world(&cluster, &intent).await?;
-    verb::run(verb, &cluster, &intent, &world, console, reach).await
+    Ok(Goal::RenewCertificates {
+        nodes: nodes.iter().cloned().collect(),
+        within_days,
+    })
 }

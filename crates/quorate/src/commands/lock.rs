@@ -25,16 +25,18 @@ Examples:
   quorate lock show
   quorate lock break                         first make sure that its operator is gone
   quorate lock take --out demo.fence         for the Ansible collection
-  quorate lock take --convert --out demo.fence")]
+  quorate lock take --convert --out demo.fence
+  quorate lock take --upgrade 1.36.3 --out demo.fence")]
 pub enum Command {
     /// Show the operation that holds the lock: operator, command, hosts, and whether it is still connected.
     Show(ShowArguments),
     /// Release the lock of an operator that is gone. Completed steps are kept, and `apply` continues from there.
     Break(BreakArguments),
-    /// Take the lock for an apply or a conversion, and save it in a file.
+    /// Take the lock for an operation, and save it in a file.
     ///
     /// For tools that send Quorate's requests to the hosts themselves, such as the Ansible collection: `quorate step next FILE` prints what
-    /// is next. If there is nothing to do, no lock is taken. The hosts store the operation, so that `quorate apply` can finish it.
+    /// is next. If there is nothing to do, no lock is taken. The hosts store the operation, so that `quorate apply`, or the command of
+    /// the goal, can finish it. An upgrade begins with a backup.
     Take(take::TakeArguments),
     /// Release a lock that was saved in a file, when the operation is finished.
     ///

@@ -16,6 +16,9 @@ use crate::{
     reach::{Reach, wanted},
 };
 
+/// Default of `--timeout`.
+pub(super) const TIMEOUT: &str = "30m";
+
 /// Run a command on nodes one after the other, without an interruption of the API.
 ///
 /// Each node is drained as for `quorate reboot`. The command runs as root, without a shell, and writes to the host's journal. If it fails, that node stays
@@ -37,7 +40,7 @@ pub struct Arguments {
     #[arg(long)]
     reboot: bool,
     /// The command's time limit on each node, as `90s`, `30m` or `2h`.
-    #[arg(long = "timeout", value_name = "DURATION", default_value = "30m", value_parser = crate::args::seconds)]
+    #[arg(long = "timeout", value_name = "DURATION", default_value = TIMEOUT, value_parser = crate::args::seconds)]
     timeout_s: u64,
     /// The program and its arguments.
     #[arg(last = true, required = true)]

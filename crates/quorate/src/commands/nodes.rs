@@ -12,10 +12,10 @@ use crate::failure::Failure;
 pub(super) struct NodesArgument {
     /// The nodes: control-plane nodes and workers.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
-    nodes: Vec<NodeName>,
+    pub(super) nodes: Vec<NodeName>,
     /// All control-plane nodes, then all workers.
     #[arg(long)]
-    all: bool,
+    pub(super) all: bool,
 }
 
 #[derive(Debug, Args)]

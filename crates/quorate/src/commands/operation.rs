@@ -6,10 +6,12 @@ use std::time::Duration;
 use quorate_base::escape;
 use quorate_exec::{
     Environment, Hosts, Infra, JournalError, StopSignal, fence, observe,
-    operation::{Ending, Frontend, Planned, Ran, dns_follow_up, operate},
+    operation::{Ending, Frontend, Planned, Ran, dns_follow_up, dns_spread, operate},
     settle,
 };
-use quorate_plan::{Event, Goal, Intent, Plan, assessment::assess, event::Verdict, plan::Waiting};
+use quorate_plan::{
+    Event, Goal, Intent, Observation, Plan, assessment::assess, event::Verdict, plan::Waiting,
+};
 
 use super::{
     bundle::check_components,
@@ -25,6 +27,10 @@ use crate::{
     reach::Reach,
     show::{self, assessment, conversion, counted, duration, progress::Progress},
 };
+
+/// The Ansible collection reports a change when it reads this.
+const DNS_ON_ONE_NODE: &str =
+    "The operation is complete, but all pods of cluster DNS run on one node.";
 
 /// Observes the cluster and plans, and shows which hosts it waits for.
 ///
@@ -96,12 +102,40 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     known::forget_reset(cluster, intent, &seen, console)?;
     let follow_up = Box::pin(dns_follow_up(world, intent, &seen));
     if let Some((intent, planned)) = interrupts.interruptible(follow_up).await? {
-        console.say("The operation is complete, but all pods of cluster DNS run on one node.");
+        console.say(DNS_ON_ONE_NODE);
         return Box::pin(run(cluster, &intent, yes, world, planned, console, reach)).await;
     }
-    let judged = assess(intent, &seen);
+    say_health(intent, &seen, console)
+}
+
+/// Ends an operation whose requests another program has relayed as [`run`] ends one: waits until the cluster is healthy, spreads cluster DNS if
+/// needed, and prints the cluster's status.
+///
+/// # Errors
+/// When the cluster is not healthy afterwards.
+pub(super) async fn settle_relayed<H: Hosts, I: Infra>(
+    cluster: &ClusterFile,
+    intent: &Intent,
+    world: &Environment<H, I>,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    let interrupts = console.interrupts()?;
+    let mut report = |reason: &str| say_reason(reason, console);
+    let settled = settle(world, intent, &mut report);
+    let seen = interrupts.interruptible(settled).await?;
+    let follow_up = Box::pin(dns_spread(world, intent, &seen));
+    if let Some((intent, planned)) = interrupts.interruptible(follow_up).await? {
+        console.say(DNS_ON_ONE_NODE);
+        return Box::pin(run(cluster, &intent, true, world, planned, console, reach)).await;
+    }
+    say_health(intent, &seen, console)
+}
+
+fn say_health(intent: &Intent, seen: &Observation, console: &mut Console) -> Result<(), Failure> {
+    let judged = assess(intent, seen);
     let paint = console.paint_out();
-    console.data(&assessment::verdict(intent, &seen, &judged, paint))?;
+    console.data(&assessment::verdict(intent, seen, &judged, paint))?;
     console.data(&assessment::trouble(&judged, paint))?;
     match assessment::exit(judged.health) {
         Exit::Done => Ok(()),

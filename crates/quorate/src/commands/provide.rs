@@ -1,5 +1,5 @@
-//! `quorate step targets`: executes the next steps that no host can do, which are changes of cloud load balancer targets. Used together with `quorate
-//! step next`, when another program relays requests to the hosts.
+//! `quorate step run`: executes the next steps that cannot be relayed. Used together with `quorate step next`, when another program relays requests
+//! to the hosts.
 
 use std::path::PathBuf;
 
@@ -17,16 +17,17 @@ use crate::{
     show::{counted, json, progress::Progress},
 };
 
-/// Register or deregister the cloud load balancer targets of the next step.
+/// Run the next steps that another tool cannot relay, from this machine.
 ///
-/// Checks the cluster and the lock first, as `apply` does, and waits until the load balancer reports the change as complete, which takes
-/// minutes. If steps on hosts must run first, this changes nothing.
+/// These are changes of cloud load balancer targets, reboots, maintenance commands, and steps on hosts that the cluster file no longer names.
+/// Checks the cluster and the lock first, as `apply` does, and waits until the steps are complete, which takes minutes. If relayed steps must
+/// run first, this changes nothing.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
   quorate lock take -f demo.yaml --out demo.fence
   quorate step next demo.fence | jq .provider
-  quorate step targets demo.fence")]
+  quorate step run demo.fence")]
 pub struct Arguments {
     /// The lock file that `quorate lock take` wrote.
     #[arg(value_name = "LOCK_FILE")]
@@ -64,7 +65,7 @@ pub async fn run(
         Output::Json => console.data(&json::text("Provided", &Provided { cluster, steps })),
         Output::Text => {
             console.say(match steps {
-                0 => format!("{cluster}: no load balancer targets to change next"),
+                0 => format!("{cluster}: no step to run from this machine next"),
                 _ => format!("{cluster}: {}", counted(steps, "step")),
             });
             Ok(())

@@ -5,6 +5,7 @@ use quorate_plan::{Goal, NodeName};
 
 use super::{edit, verb};
 use crate::{
+    cluster::ClusterFile,
     console::Console,
     failure::Failure,
     reach::{Reach, wanted},
@@ -41,13 +42,18 @@ pub async fn run(
     verb.check("remove", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
-    if cluster.spec.machine(node).is_some() {
-        // The next run needs its address, which the file will no longer have.
-        crate::known::remember(&cluster, &cluster.intent_for_looking()?)?;
-        return Err(edit::still_wanted(&cluster, node)?);
-    }
-    let goal = Goal::Remove { node: node.clone() };
+    let goal = goal(&cluster, node)?;
     let intent = wanted(&cluster, goal, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
     verb::run(verb, &cluster, &intent, &world, console, reach).await
+}
+
+/// The removal of a node, once the cluster file no longer names it.
+pub(super) fn goal(cluster: &ClusterFile, node: &NodeName) -> Result<Goal, Failure> {
+    if cluster.spec.machine(node).is_some() {
+        // The next run needs its address, which the file will no longer have.
+        crate::known::remember(cluster, &cluster.intent_for_looking()?)?;
+        return Err(edit::still_wanted(cluster, node)?);
+    }
+    Ok(Goal::Remove { node: node.clone() })
 }

@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
 use quorate_base::escape;
-use quorate_exec::relayed::{self, open};
+use quorate_exec::relayed::{self, is_direct, open};
 use quorate_plan::{
     Ensure, HostState, Intent, NodeName, Observation, Place, Step,
     event::Verdict,
@@ -14,16 +14,17 @@ use quorate_plan::{
 use serde::Serialize;
 
 use super::{
+    goal::{GOALS, GoalArgument},
     operation,
     plan::{refused, say_rest},
 };
 use crate::{
-    args::{AcceptArgument, FileArgument, GoalArgument},
+    args::{AcceptArgument, FileArgument},
     console::Console,
     exit::Exit,
     failure::Failure,
     fence_file::FenceFile,
-    reach::{Reach, wanted},
+    reach::Reach,
     show::{self, json},
 };
 
@@ -40,7 +41,7 @@ Examples:
   quorate step next --convert -f demo.yaml    all open steps of a conversion")]
 pub struct Arguments {
     /// The lock file that `quorate lock take` wrote.
-    #[arg(value_name = "LOCK_FILE", conflicts_with_all = ["accept", "convert"])]
+    #[arg(value_name = "LOCK_FILE", conflicts_with = "accept", conflicts_with_all = GOALS)]
     fence: Option<PathBuf>,
     /// Print the observations of the hosts once, as `testimony`, instead of in every request. `quorate node run` reads it beside `request`.
     #[arg(
@@ -65,7 +66,7 @@ struct Requests<'a> {
     left: usize,
     /// The next requests by host, in order.
     hosts: BTreeMap<&'a NodeName, Vec<Asked<'a>>>,
-    /// Steps for the provider, which `quorate step targets` executes.
+    /// Steps that cannot be relayed, which `quorate step run` executes.
     provider: Vec<Provider<'a>>,
     /// The observations that belong to every `carried`, if they are not included there.
     #[serde(rename = "testimony", skip_serializing_if = "Option::is_none")]
@@ -75,6 +76,9 @@ struct Requests<'a> {
 #[derive(Serialize)]
 struct Provider<'a> {
     stage: &'a str,
+    /// The host of the step. It is left out for a step at the cloud provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host: Option<NodeName>,
     what: String,
     because: String,
     differences: Vec<Difference>,
@@ -103,6 +107,7 @@ pub async fn run(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    arguments.goal.check()?;
     match &arguments.fence {
         Some(fence) => {
             let held = FenceFile::read(fence)?;
@@ -163,14 +168,10 @@ async fn foreseen(
 ) -> Result<(), Failure> {
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.say_warnings(console);
-    let intent = wanted(
-        &cluster,
-        arguments.goal.goal(),
-        &arguments.accept.accept,
-        reach,
-    )
-    .await?;
-    let world = reach.world(&cluster, &intent).await?;
+    let (intent, world) = arguments
+        .goal
+        .intent(&cluster, &arguments.accept.accept, reach)
+        .await?;
     let planned = operation::plan(&intent, &world, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
     say_rest(planning, console);
@@ -181,16 +182,19 @@ async fn foreseen(
     let mut hosts: BTreeMap<&NodeName, Vec<Asked<'_>>> = BTreeMap::new();
     let mut provider = Vec::new();
     for stage in &planning.plan.stages {
+        let direct = is_direct(stage, &intent.spec);
         for step in &stage.steps {
             let differences = open(step, seen);
             match &step.on {
-                Place::Host(node) => hosts.entry(node).or_default().push(told(
+                Place::Host(node) if !direct => hosts.entry(node).or_default().push(told(
                     &stage.title,
                     step,
                     differences,
                     &intent,
                 )),
-                Place::Operator => provider.push(of_provider(&stage.title, step, differences)),
+                Place::Host(_) | Place::Operator => {
+                    provider.push(of_provider(&stage.title, step, differences))
+                }
             }
         }
     }
@@ -207,6 +211,10 @@ async fn foreseen(
 fn of_provider<'a>(stage: &'a str, step: &Step, differences: Vec<Difference>) -> Provider<'a> {
     Provider {
         stage,
+        host: match &step.on {
+            Place::Host(node) => Some(node.clone()),
+            Place::Operator => None,
+        },
         what: step.ensure.to_string(),
         because: step.because.to_string(),
         differences,

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::{provide, requests};
+use super::{provide, requests, settle};
 use crate::{console::Console, failure::Failure, reach::Reach};
 
 /// Run a plan step by step from another tool, such as Ansible.
@@ -11,14 +11,15 @@ use crate::{console::Console, failure::Failure, reach::Reach};
 Examples:
   quorate lock take -f demo.yaml --out demo.fence
   quorate step next demo.fence
-  quorate step targets demo.fence")]
+  quorate step run demo.fence")]
 #[expect(
     missing_docs,
     reason = "the help of a command is written at its arguments"
 )]
 pub enum Command {
     Next(requests::Arguments),
-    Targets(provide::Arguments),
+    Run(provide::Arguments),
+    Settle(settle::Arguments),
 }
 
 /// Runs the command.
@@ -32,6 +33,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Next(arguments) => requests::run(arguments, console, reach).await,
-        Command::Targets(arguments) => provide::run(arguments, console, reach).await,
+        Command::Run(arguments) => Box::pin(provide::run(arguments, console, reach)).await,
+        Command::Settle(arguments) => Box::pin(settle::run(arguments, console, reach)).await,
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_backup::store::Store;
 use quorate_base::escape;
 use quorate_exec::{HostError, Hosts as _, fence, identity, observe};
 use quorate_plan::{Goal, spec::Provider};
@@ -11,18 +12,20 @@ use serde::Serialize;
 use super::{
     bundle::check_components,
     convert::{say_where_the_backup_goes, say_where_the_way_back_ends},
+    goal::GoalArgument,
     operation,
     plan::{refused, say_rest, say_to_register},
+    upgrade,
 };
 use crate::{
-    args::{AcceptArgument, BackupArgument, FileArgument, GoalArgument, Output, OutputArgument},
+    args::{AcceptArgument, BackupArgument, FileArgument, Output, OutputArgument},
     cluster::BackupPlace,
     console::Console,
     exit::Exit,
     failure::Failure,
     fence_file::FenceFile,
     known,
-    reach::{Reach, wanted},
+    reach::Reach,
     show::{self, counted, json},
 };
 
@@ -70,11 +73,11 @@ pub(super) async fn take(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    arguments.goal.check()?;
     let mut cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.backup = arguments.backup.place()?;
-    let goal = arguments.goal.goal();
-    if cluster.backup != BackupPlace::default() && !matches!(goal, Goal::Convert { .. }) {
-        let message = "--backup and --backup-recipient are for conversions: expected --convert";
+    if cluster.backup != BackupPlace::default() && !arguments.goal.takes_backup() {
+        let message = "--backup and --backup-recipient need --convert or --upgrade";
         return Err(Failure::usage(message));
     }
     cluster.say_warnings(console);
@@ -85,8 +88,10 @@ pub(super) async fn take(
         );
     }
     super::backup::prepare_own_key(&cluster, console)?;
-    let intent = wanted(&cluster, goal, &arguments.accept.accept, reach).await?;
-    let world = reach.world(&cluster, &intent).await?;
+    let (intent, world) = arguments
+        .goal
+        .intent(&cluster, &arguments.accept.accept, reach)
+        .await?;
     let planned = operation::plan(&intent, &world, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
     say_to_register(&planning.plan, &intent.spec, console);
@@ -107,6 +112,26 @@ pub(super) async fn take(
         say_where_the_way_back_ends(&intent.goal, console);
         super::backup::confirm_own_key(&planning.plan, &intent, &cluster, console)?;
         check_components(&cluster, &planning.plan, console)?;
+        if upgrade::needs_backup(&intent, &planned) {
+            let recipients = match cluster.conversion_recipients() {
+                [] => super::backup::own_key(&cluster, console)?,
+                named => named.to_vec(),
+            };
+            let store = Store {
+                folder: cluster.backup_folder(),
+                cluster: cluster.spec.name.clone(),
+            };
+            upgrade::back_up(
+                &intent,
+                &planned,
+                &world.hosts,
+                recipients,
+                &store,
+                console,
+                reach,
+            )
+            .await?;
+        }
         known::remember(&cluster, &intent)?;
         let operator = world.operator(&identity::new_run_id());
         let held = fence::take(&world.hosts, seen, &intent, &planning.plan, &operator)
@@ -164,11 +189,15 @@ pub(super) async fn release(
     let intent = &held.claim.intent;
     let world = reach.world(&cluster, intent).await?;
     let mut left = 0;
-    for (node, ..) in intent.machines() {
+    for (node, _, role) in intent.machines() {
         match world.hosts.release(node, held.claim.fence).await {
             Ok(()) => {}
             // Another operator has taken over the lock, so that there is nothing to release.
             Err(error @ HostError::Refused { .. }) => {
+                console.warn(format!("{node}: {}", escape::text(&error.to_string())));
+            }
+            // A host that has left the cluster may be gone. No later operation needs its lock.
+            Err(error) if role.is_none() => {
                 console.warn(format!("{node}: {}", escape::text(&error.to_string())));
             }
             Err(error) => {

@@ -3,9 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_backup::store::Store;
 use quorate_bundle::Bundle;
-use quorate_exec::observe;
-use quorate_plan::{Ensure, Goal, HostState, NodeName, version::Version, wire::BackupSource};
+use quorate_exec::{observe, operation::Planned};
+use quorate_plan::{
+    Ensure, Goal, HostState, Intent, NodeName, version::Version, wire::BackupSource,
+};
 
 use super::{
     backup::{DirectoryArgument, RecipientArgument, create},
@@ -51,7 +54,7 @@ pub struct Arguments {
     verb: verb::VerbArguments,
 }
 
-fn version(text: &str) -> Result<Version, &'static str> {
+pub(super) fn version(text: &str) -> Result<Version, &'static str> {
     Version::parse(text).ok_or("expected a version with three numbers, as 1.36.3")
 }
 
@@ -67,25 +70,8 @@ pub async fn run(
     arguments.verb.check_unsaved("upgrade", console)?;
     let cluster = reach.cluster_file(&arguments.verb.file.file, console)?;
     cluster.say_warnings(console);
+    check(&cluster, arguments.to, arguments.pause_after.as_ref())?;
     let spec = &cluster.spec;
-    arguments
-        .pause_after
-        .iter()
-        .try_for_each(|node| nodes::check(spec, node))?;
-    if let Some(to) = arguments.to.filter(|to| Some(*to) != version_of(&cluster)) {
-        return Err(Failure::usage(format!(
-            "the cluster file names Kubernetes {}, not {to}: nothing was changed",
-            spec.kubernetes
-        ))
-        .hint(format!(
-            "write `kubernetes: {to}` in `{}`, and let `components` name those of {to}",
-            cluster.path.display()
-        )));
-    }
-    if spec.installs_nothing {
-        return Err(Failure::usage("an upgrade needs components of the new version")
-            .hint("write `components: { source: official }` instead of `source: hosts`, or `source: bundle` with one from `quorate bundle`"));
-    }
     let mut legs = arguments
         .via
         .iter()
@@ -114,6 +100,33 @@ pub async fn run(
         usize::MAX
     }) {
         Box::pin(upgrade(arguments, leg, console, reach)).await?;
+    }
+    Ok(())
+}
+
+/// Checks the arguments of an upgrade against the cluster file.
+pub(super) fn check(
+    cluster: &ClusterFile,
+    to: Option<Version>,
+    pause_after: Option<&NodeName>,
+) -> Result<(), Failure> {
+    let spec = &cluster.spec;
+    pause_after
+        .into_iter()
+        .try_for_each(|node| nodes::check(spec, node))?;
+    if let Some(to) = to.filter(|to| Some(*to) != version_of(cluster)) {
+        return Err(Failure::usage(format!(
+            "the cluster file names Kubernetes {}, not {to}: nothing was changed",
+            spec.kubernetes
+        ))
+        .hint(format!(
+            "write `kubernetes: {to}` in `{}`, and let `components` name those of {to}",
+            cluster.path.display()
+        )));
+    }
+    if spec.installs_nothing {
+        return Err(Failure::usage("an upgrade needs components of the new version")
+            .hint("write `components: { source: official }` instead of `source: hosts`, or `source: bundle` with one from `quorate bundle`"));
     }
     Ok(())
 }
@@ -184,34 +197,53 @@ async fn upgrade(
         return verb::run(verb, cluster, &intent, &world, console, reach).await;
     }
     let planned = operation::plan(&intent, &world, console).await?;
+    if needs_backup(&intent, &planned) {
+        let recipients = arguments.recipients.recipients(cluster, console)?;
+        let store = arguments.directory.store(cluster);
+        back_up(
+            &intent,
+            &planned,
+            &world.hosts,
+            recipients,
+            &store,
+            console,
+            reach,
+        )
+        .await?;
+    }
+    operation::run(cluster, &intent, verb.yes, &world, planned, console, reach).await
+}
+
+/// Whether the plan begins an upgrade of the control plane. One that continues has its backup.
+pub(super) fn needs_backup(intent: &Intent, planned: &Planned) -> bool {
     let changes_control_plane = planned.planning.plan.steps().any(|step| {
         matches!(
             step.ensure,
             Ensure::Host(HostState::ControlPlaneUpgraded(_))
         )
     });
-    if changes_control_plane && planned.seen.upgrading_to(&intent.spec).is_none() {
-        let recipients = arguments.recipients.recipients(cluster, console)?;
-        let (node, store) = (
-            create::source(&intent.spec, &planned.seen, None)?,
-            arguments.directory.store(cluster),
-        );
-        let record = create::get(
-            &world.hosts,
-            node,
-            BackupSource::Member { recipients },
-            &store,
-            console,
-            reach,
-        )
-        .await?;
-        console.say(format!(
-            "Saved a backup in `{}`",
-            store.path(&record.summary).display()
-        ));
-        if intent.spec.control_plane.len() == 1 {
-            console.warn("there is one control-plane node: the API is down while it restarts");
-        }
+    changes_control_plane && planned.seen.upgrading_to(&intent.spec).is_none()
+}
+
+/// Saves the backup before an upgrade on this machine.
+pub(super) async fn back_up<R: Reach>(
+    intent: &Intent,
+    planned: &Planned,
+    hosts: &R::Hosts,
+    recipients: Vec<String>,
+    store: &Store,
+    console: &mut Console,
+    reach: &R,
+) -> Result<(), Failure> {
+    let node = create::source(&intent.spec, &planned.seen, None)?;
+    let source = BackupSource::Member { recipients };
+    let record = create::get(hosts, node, source, store, console, reach).await?;
+    console.say(format!(
+        "Saved a backup in `{}`",
+        store.path(&record.summary).display()
+    ));
+    if intent.spec.control_plane.len() == 1 {
+        console.warn("there is one control-plane node: the API is down while it restarts");
     }
-    operation::run(cluster, &intent, verb.yes, &world, planned, console, reach).await
+    Ok(())
 }
