@@ -22,11 +22,11 @@
       changed_when: quorate_taken.rc == 0 and (quorate_taken.stdout | from_json).steps > 0
       register: quorate_taken
 
-    - name: Show where the key of the backups is
+    - name: Show where the backup and its key are
       ansible.builtin.debug:
-        msg: "{{ quorate_taken.stderr_lines | select('search', 'backup-identity') | list }}"
+        msg: "{{ quorate_taken.stderr_lines | select('search', 'backup-identity|Saved a backup') | list }}"
       run_once: true
-      when: "'backup-identity' in quorate_taken.stderr"
+      when: quorate_taken.stderr is search('backup-identity|Saved a backup')
 
     - name: Record the remaining steps
       ansible.builtin.set_fact:
@@ -56,6 +56,17 @@
       become: false
       changed_when: false
       when: (quorate_taken.stdout | from_json).steps > 0
+      register: quorate_released
+
+    - name: Wait until the cluster is healthy, with its DNS on two nodes
+      ansible.builtin.command:
+        argv: "{{ [quorate_bin, 'step', 'settle', '-f', quorate_file] + quorate_accept }}"
+      delegate_to: localhost
+      run_once: true
+      become: false
+      changed_when: "'all pods of cluster DNS run on one node' in quorate_settled.stderr"
+      when: quorate_moves_pods | default(false)
+      register: quorate_settled
 
     - name: Wait until the cluster is healthy
       ansible.builtin.command:
@@ -64,12 +75,27 @@
       run_once: true
       become: false
       changed_when: false
-      when: quorate_becomes_whole | bool
+      when: quorate_becomes_whole | default(false) | bool
       register: quorate_status
       until: quorate_status.rc == 0
       retries: 36
       delay: 5
   always:
+    - name: Release the lock after a failure
+      ansible.builtin.command:
+        argv: ["{{ quorate_bin }}", lock, release, "{{ quorate_place.path }}/fence"]
+      delegate_to: localhost
+      run_once: true
+      become: false
+      changed_when: false
+      # The play has failed already, and a host that is down keeps its lock.
+      failed_when: false
+      when:
+        - quorate_releases_on_failure | default(false)
+        - quorate_released is not defined
+        - quorate_taken.rc | default(1) == 0
+        - (quorate_taken.stdout | from_json).steps > 0
+
     # The hosts keep the lock, and the cluster file is enough to take it again.
     - name: Remove the directory of the lock file
       ansible.builtin.file:

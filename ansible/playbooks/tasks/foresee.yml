@@ -30,9 +30,9 @@
   loop_control:
     loop_var: quorate_index
 
-- name: Show the provider's pending steps
+- name: Show the controller's pending steps
   ansible.builtin.debug:
-    msg: "{{ [item.what] + item.differences }}"
+    msg: "{{ [(item.host ~ ': ' if item.host is defined else '') ~ item.what] + item.differences }}"
   loop: "{{ (quorate_said.stdout | from_json).provider }}"
   loop_control:
     label: "{{ item.stage }}"

@@ -42,16 +42,22 @@
   vars:
     quorate_index: 0
 
-# Registers and deregisters targets of a cloud load balancer, which no host can do.
-- name: Run the provider's steps
+# Changes of cloud load balancer targets, reboots, maintenance commands, and steps on hosts that have left the cluster file.
+- name: Run the controller's steps
   ansible.builtin.command:
-    argv: ["{{ quorate_bin }}", step, targets, "{{ quorate_place.path }}/fence", -o, json]
+    argv: ["{{ quorate_bin }}", step, run, "{{ quorate_place.path }}/fence", -o, json]
   delegate_to: localhost
   run_once: true
   become: false
-  changed_when: (quorate_provided.stdout | from_json).steps > 0
+  changed_when: quorate_provided.rc == 0 and (quorate_provided.stdout | from_json).steps > 0
   when: (quorate_said.stdout | from_json).provider | length > 0
   register: quorate_provided
+
+# Ansible's shared connection to a host that has rebooted is dead.
+- name: Connect again
+  ansible.builtin.wait_for_connection:
+    timeout: 300
+  when: inventory_hostname in (quorate_said.stdout | from_json).provider | map(attribute='host', default='') | list
 
 # Before Ansible 2.16, any_errors_fatal does not apply within a block, so the other hosts would continue.
 - name: Check that no host failed

@@ -22,7 +22,8 @@ def note(line):
     with open(here / "log", "a") as log:
         log.write(line + "\\n")
 rounds = json.loads((here / "rounds").read_text())
-goal = words[words.index("--convert"):] if "--convert" in words else []
+goals = [at for at, word in enumerate(words) if word.split("=")[0] in ("--convert", "--remove", "--upgrade", "--maintain", "--renew-certs")]
+goal = words[goals[0]:] if goals else []
 if words[:2] == ["node", "run"]:
     carried = json.loads(sys.stdin.read())
     assert carried["testimony"] == {"hosts": {"cp-1": 18446744073709551615}}, carried
@@ -35,6 +36,8 @@ elif words[:2] == ["lock", "take"]:
     if refusal.exists():
         sys.exit(refusal.read_text())
     pathlib.Path(words[words.index("--out") + 1]).write_text("fence")
+    if "--upgrade=1.36.3" in words and rounds:
+        print("Saved a backup in `/safe/demo.age`", file=sys.stderr)
     print(json.dumps({"steps": len(rounds)}))
 elif words[:2] == ["step", "next"] and "-f" in words:
     note(" ".join(["foresee"] + goal))
@@ -60,7 +63,7 @@ elif words[:2] == ["step", "next"]:
     testimony = {"hosts": {"cp-1": 18446744073709551615}}
     left = len(rounds) + 1 if first is not None else 0
     print(json.dumps({"left": left, "hosts": hosts, "provider": provider, "testimony": testimony}))
-elif words[:2] == ["step", "targets"]:
+elif words[:2] == ["step", "run"]:
     assert pathlib.Path(words[2]).read_text() == "fence"
     steps = json.loads((here / "provider").read_text())
     for one in steps:
@@ -68,6 +71,8 @@ elif words[:2] == ["step", "targets"]:
         if one["what"] == "refused":
             sys.exit("error: Q0 cp-1 is the last target")
     print(json.dumps({"steps": len(steps)}))
+elif words[:2] == ["step", "settle"]:
+    note(" ".join(["settle"] + words[4:]))
 elif words[:2] == ["lock", "release"]:
     note("release")
 elif words[:2] == ["drill", "run"]:
