@@ -34,7 +34,12 @@ const SEEDS: [&str; 2] = ["1500", "20000"];
 const MODEL: &str = "quorate-testkit";
 
 /// The live cases that need Ansible.
-const PLAYS: [&str; 3] = ["ansible", "ansible-convert", "ansible-packages"];
+const PLAYS: [&str; 4] = [
+    "ansible",
+    "ansible-convert",
+    "ansible-day2",
+    "ansible-packages",
+];
 
 /// The live cases that make RPM packages.
 const RPM: [&str; 2] = ["dnf", "newcomer"];

@@ -79,12 +79,16 @@ pub fn renewed(stage: &mut Stage, file: &str) -> Result<()> {
 
 /// Issues certificates that are valid for this time, as an administrator would: in place, and without a restart.
 fn issue(stage: &Stage, file: &str, host: &str, period: &str) -> Result<()> {
+    stage.on_host(file, host, &issuing(stage, period)).map(drop)
+}
+
+/// The script for [`issue`].
+pub fn issuing(stage: &Stage, period: &str) -> String {
     let version = format!("v{}", stage.kubernetes());
-    let script = format!(
+    format!(
         "printf 'apiVersion: kubeadm.k8s.io/v1beta4\\nkind: ClusterConfiguration\\nkubernetesVersion: {version}\\n\
          certificateValidityPeriod: {period}\\n' > /run/short.yaml && kubeadm certs renew all --config /run/short.yaml; rm /run/short.yaml"
-    );
-    stage.on_host(file, host, &script).map(drop)
+    )
 }
 
 /// Each API server reaches a kubelet with its new client certificate.

@@ -7,6 +7,7 @@ mod adopted;
 mod advice;
 mod ansible;
 mod ansible_convert;
+mod ansible_day2;
 mod ansible_packages;
 mod apt_repository;
 mod backups;
@@ -446,6 +447,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "under load at the old address: plays convert an existing cluster half way and back, stop at a remaining client, then finish",
         run: ansible_convert::run,
+    },
+    Case {
+        name: "ansible-day2",
+        full: true,
+        budget_s: 900,
+        kubernetes: Some("1.35.4 1.35.12"),
+        about: "plays renew certificates, run a command, reboot a control-plane node, upgrade to a patch release and remove a worker",
+        run: ansible_day2::run,
     },
     Case {
         name: "ansible-packages",
