@@ -29,7 +29,12 @@ const MAIN_MAX: Duration = Duration::from_secs(36 * 60);
 const COLD_MAX: Duration = Duration::from_secs(75 * 60);
 
 /// The live cases that need Ansible.
-const PLAYS: [&str; 3] = ["ansible", "ansible-convert", "ansible-packages"];
+const PLAYS: [&str; 4] = [
+    "ansible",
+    "ansible-convert",
+    "ansible-day2",
+    "ansible-packages",
+];
 
 /// The live cases that make RPM packages.
 const RPM: [&str; 2] = ["dnf", "newcomer"];

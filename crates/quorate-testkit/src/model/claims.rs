@@ -15,6 +15,7 @@ use quorate_exec::{HostError, Hosts as Seam, Ticket, fence};
 use quorate_plan::{
     Claim, Fence, HostState, NodeName, Request, Sealed, SecretTransfer, Seen,
     admit::Recipient,
+    certificates::{Question, Reply},
     observation::{Fencing, HostReport},
     refusal::{Refusal, RefusalCode},
     wire,
@@ -171,6 +172,10 @@ impl Seam for Gates<'_> {
         _on: &NodeName,
         _question: wire::ImageQuestion,
     ) -> Seen<BTreeMap<String, String>> {
+        unreachable!("a fence is taken without a look")
+    }
+
+    async fn certificates(&self, _on: &NodeName, _question: &Question) -> Result<Reply, HostError> {
         unreachable!("a fence is taken without a look")
     }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{Args, Subcommand};
 use quorate_exec::{HostError, Hosts as _};
 use quorate_plan::{
-    Goal, NodeName,
+    Goal, NodeName, Spec,
     certificates::{Question, Reply},
 };
 
@@ -20,6 +20,9 @@ use crate::{
     failure::Failure,
     reach::{Reach, wanted},
 };
+
+/// Default of `--expiring-within`.
+pub(super) const WITHIN_DAYS: u32 = 90;
 
 /// Renew the certificates of control-plane nodes.
 #[derive(Debug, Subcommand)]
@@ -55,7 +58,7 @@ pub struct RenewArguments {
     /// The control-plane nodes. Default: all of them.
     nodes: Vec<NodeName>,
     /// Renew the certificates of a node if one of them expires within this many days.
-    #[arg(long, value_name = "DAYS", default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = WITHIN_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     expiring_within: u32,
     /// Install the certificates that an external CA has signed, from the folder that `quorate certs csr` wrote. All are checked before the first change.
     #[arg(long, value_name = "DIR", conflicts_with = "expiring_within")]
@@ -92,7 +95,7 @@ async fn renew(
     }
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
-    let nodes = chosen(&cluster, &arguments.nodes)?;
+    let nodes = chosen(&cluster.spec, &arguments.nodes)?;
     let signed = match &arguments.signed {
         Some(folder) => signed::checked(folder, &cluster, nodes, console, reach).await?,
         None => BTreeMap::new(),
@@ -107,9 +110,19 @@ async fn renew(
     verb::run(verb, &cluster, &intent, &world, console, reach).await
 }
 
+/// The renewal by the hosts' own CAs on these control-plane nodes, or on all if none is named.
+pub(super) fn goal(spec: &Spec, nodes: &[NodeName], within_days: u32) -> Result<Goal, Failure> {
+    chosen(spec, nodes)?;
+    Ok(Goal::RenewCertificates {
+        nodes: nodes.iter().cloned().collect(),
+        within_days,
+        signed: BTreeMap::new(),
+    })
+}
+
 /// The named control-plane nodes, or all of them.
-fn chosen(cluster: &ClusterFile, named: &[NodeName]) -> Result<Vec<NodeName>, Failure> {
-    let all = &cluster.spec.control_plane;
+fn chosen(spec: &Spec, named: &[NodeName]) -> Result<Vec<NodeName>, Failure> {
+    let all = &spec.control_plane;
     if let Some(other) = named.iter().find(|node| !all.contains_key(*node)) {
         let names: Vec<&str> = all.keys().map(NodeName::as_str).collect();
         return Err(Failure::usage(format!("{other} is no control-plane node"))

@@ -69,7 +69,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (out, shown) = (&arguments.out, arguments.out.display());
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
-    let nodes = super::chosen(&cluster, &arguments.nodes)?;
+    let nodes = super::chosen(&cluster.spec, &arguments.nodes)?;
     // Certificates of an earlier renewal in the folder could be installed by mistake.
     if fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_some()) {
         let failure = Failure::usage(format!("`{shown}` is not empty"));
