@@ -37,7 +37,7 @@ pub enum Command {
     /// For tools that send Quorate's requests to the hosts themselves, such as the Ansible collection: `quorate step next FILE` prints what
     /// is next. If there is nothing to do, no lock is taken. The hosts store the operation, so that `quorate apply`, or the command of
     /// the goal, can finish it. An upgrade begins with a backup.
-    Take(take::TakeArguments),
+    Take(Box<take::TakeArguments>),
     /// Release a lock that was saved in a file, when the operation is finished.
     ///
     /// Keep the lock while the operation is not finished: any operator's machine can finish it, and no other operation can start meanwhile.
