@@ -216,7 +216,7 @@ async fn a_fence_knows_where_the_backup_goes() {
     let (_, recipient) = quorate_backup::keys::Identities::generate();
     let take = "quorate lock take -f @/small.yaml --out @/small.fence --backup /tmp/safe";
     for (wrong, words) in [
-        (take.to_owned(), "expected --convert"),
+        (take.to_owned(), "need --convert or --upgrade"),
         (format!("{take} --convert --undo"), "cannot be used with"),
         (
             format!("{take} --convert --backup-recipient age1x"),
