@@ -30,8 +30,10 @@
     # folder of quorate, and an identity that quorate creates on the controller once.
     quorate_convert_backup: ""
     quorate_convert_backup_recipients: []
+    # Local tasks run in the collection's directory, which its next installation deletes.
+    quorate_backup_path: "{{ [lookup('ansible.builtin.env', 'PWD'), quorate_convert_backup | expanduser] | path_join }}"
     quorate_take: >-
-      {{ (['--backup', quorate_convert_backup] if quorate_convert_backup else [])
+      {{ (['--backup', quorate_backup_path] if quorate_convert_backup else [])
          + (['--backup-recipient'] | product(quorate_convert_backup_recipients) | flatten) }}
     quorate_goal: >-
       {{ ['--convert']

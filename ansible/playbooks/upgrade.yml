@@ -32,8 +32,10 @@
     # The directory on the controller for the backup, and the age recipients that it is encrypted for. The defaults are those of `quorate upgrade`.
     quorate_upgrade_backup: ""
     quorate_upgrade_backup_recipients: []
+    # Local tasks run in the collection's directory, which its next installation deletes.
+    quorate_backup_path: "{{ [lookup('ansible.builtin.env', 'PWD'), quorate_upgrade_backup | expanduser] | path_join }}"
     quorate_take: >-
-      {{ (['--backup', quorate_upgrade_backup] if quorate_upgrade_backup else [])
+      {{ (['--backup', quorate_backup_path] if quorate_upgrade_backup else [])
          + (['--backup-recipient'] | product(quorate_upgrade_backup_recipients) | flatten) }}
     quorate_goal: >-
       {{ ['--upgrade=' ~ quorate_upgrade_to, '--parallel=' ~ quorate_upgrade_parallel]

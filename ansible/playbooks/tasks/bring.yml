@@ -58,7 +58,7 @@
       when: (quorate_taken.stdout | from_json).steps > 0
       register: quorate_released
 
-    - name: Wait until the cluster is healthy, with its DNS on two nodes
+    - name: The operation is complete. Wait until the cluster is healthy, with its DNS on two nodes
       ansible.builtin.command:
         argv: "{{ [quorate_bin, 'step', 'settle', '-f', quorate_file] + quorate_accept }}"
       delegate_to: localhost

@@ -98,3 +98,11 @@ def test_certificates_that_last_are_left_alone(tmp_path):
     assert code == 0, output
     assert log == ["take --renew-certs --node cp-2 --expiring-within=30", "status"]
     assert all(count["changed"] == 0 for count in counts.values()), output
+
+
+def test_a_relative_backup_directory_is_not_in_the_collection(tmp_path, monkeypatch):
+    monkeypatch.setenv("PWD", str(tmp_path))
+    variables = {"quorate_upgrade_to": "1.36.3", "quorate_upgrade_backup": "safe"}
+    code, output, _, log = run(tmp_path, "upgrade", variables, [{"cp-1": [step("cp-1", "master", "upgraded", did("x"))]}])
+    assert code == 0, output
+    assert log[0].endswith(" --backup %s/safe" % tmp_path)
