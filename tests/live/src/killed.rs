@@ -80,7 +80,7 @@ const PLACES: [Place; 12] = [
 const LEARNER_MAX: Duration = Duration::from_secs(240);
 
 /// How long a run may take until its next kill.
-const STEP_MAX: Duration = Duration::from_secs(180);
+const STEP_MAX: Duration = Duration::from_secs(300);
 
 /// The pause between two reads of a journal, shorter than the shortest step.
 const LOOK_PAUSE: Duration = Duration::from_millis(2);

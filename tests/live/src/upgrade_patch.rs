@@ -40,7 +40,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     parts.push(("reboot", load.now()));
     stage.succeed(&["reboot", "--all", "--yes", "-f", &patch.file])?;
-    stages.extend(Run::last(stage, &patch.file)?.stages);
+    stages.extend(Run::last(stage, &patch.file, "reboot")?.stages);
     let summaries = load.finish_explained(stage, &parts, &stages)?;
     for ((part, _), [new, established @ ..]) in parts.iter().zip(summaries) {
         for (stream, summary) in STREAMS[1..].iter().zip(established) {
@@ -98,7 +98,7 @@ impl Patch {
     /// Completes the upgrade.
     pub fn upgrade(&self, stage: &mut Stage) -> Result<Run> {
         stage.succeed(&["upgrade", "--to", NEW, "--yes", "-f", &self.file])?;
-        Run::last(stage, &self.file)
+        Run::last(stage, &self.file, "upgrade")
     }
 
     /// Checks that all kubelets and API servers run this version.
@@ -133,9 +133,17 @@ pub struct Run {
 }
 
 impl Run {
-    /// Reads the last run, prints how long its stages took, and checks how it stopped the API servers.
-    fn last(stage: &mut Stage, file: &str) -> Result<Self> {
-        let journal = stage.json(&["journal", "show", "-o", "json", "-f", file])?;
+    /// Reads the last run of a command, prints how long its stages took, and checks how it stopped the API servers.
+    fn last(stage: &mut Stage, file: &str, verb: &str) -> Result<Self> {
+        // Another run may follow it, which spreads cluster DNS.
+        let runs = stage.json(&["journal", "list", "-o", "json", "-f", file])?;
+        let runs = runs["items"].as_array().into_iter().flatten();
+        let id = runs
+            .filter(|run| run["verb"].as_str().is_some_and(|it| it.starts_with(verb)))
+            .filter_map(|run| run["id"].as_str())
+            .next_back()
+            .with_context(|| format!("no run of `{verb}`"))?;
+        let journal = stage.json(&["journal", "show", id, "-o", "json", "-f", file])?;
         let mut run = Self::default();
         let mut running = BTreeSet::new();
         // The stages for one node have the same title up to a colon.
