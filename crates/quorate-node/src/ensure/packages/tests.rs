@@ -287,7 +287,13 @@ async fn an_upgrade_that_is_at_work_is_waited_for() {
         "{err}"
     );
     assert!(!machine.paths.at("/asked").exists(), "nothing was run");
-    drop(lock);
+    // Closing is not enough: a child that another test has just forked has the file open too.
+    let l_type = libc::F_UNLCK as libc::c_short;
+    fcntl(
+        &lock,
+        FcntlArg::F_OFD_SETLK(&libc::flock { l_type, ..whole }),
+    )
+    .unwrap();
     installed_on(&machine, &packages()).await.unwrap();
     // An upgrade that has started since: dpkg itself reports it.
     machine.write(
