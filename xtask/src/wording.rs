@@ -76,7 +76,8 @@ impl Kind {
     /// The part of a line that is checked.
     fn visible(self, line: &str) -> Option<&str> {
         match self {
-            Self::Output => Some(line),
+            // JSON keeps the name of the Ansible role.
+            Self::Output => (line.trim() != r#""role": "master","#).then_some(line),
             Self::Diagnostics => (!quotes_input(line)).then_some(line),
             // In Markdown these signs start a heading or a quotation, not a comment or a command.
             Self::Runbook => Some(line.trim_start_matches(['#', '>', ' '])),
