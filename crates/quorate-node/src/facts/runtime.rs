@@ -141,16 +141,18 @@ pub(super) async fn with_containerd(
         return;
     }
     let ask = || async {
-        match containerd_version(tools, CONTAINERD_STARTS_WITHIN).await {
-            Ok(Some(version)) => version.to_string(),
-            Ok(None) | Err(_) => "of an unknown version".to_owned(),
-        }
+        let version = containerd_version(tools, CONTAINERD_STARTS_WITHIN).await;
+        Ok::<_, ()>(version.ok().flatten().ok_or(())?.to_string())
     };
-    if !paths.kubernetes("kubelet.conf").exists() {
-        value.containerd = Some(ask().await);
+    let version = if !paths.kubernetes("kubelet.conf").exists() {
+        ask().await
     } else if paths.kubernetes("pki/etcd").exists() {
-        value.containerd = Some(session_cache.containerd.get_or_init(ask).await.clone());
-    }
+        // A busy host that did not answer in time is asked again.
+        session_cache.containerd.get_or_try_init(ask).await.cloned()
+    } else {
+        return;
+    };
+    value.containerd = Some(version.unwrap_or_else(|()| "of an unknown version".to_owned()));
 }
 
 /// Time limit for `containerd --version`, which reads a large program from the disk.
