@@ -101,11 +101,14 @@ struct Test<'a> {
     plays: Vec<(&'static str, PathBuf)>,
     /// The same for moto, which simulates AWS for Terraform; or the reason why Terraform cannot run here.
     terraform: Result<Vec<(&'static str, PathBuf)>, String>,
+    /// The release build of `quorate`, once a live case has needed it.
+    release: Option<PathBuf>,
+    /// How long the model took to build. The release takes about as long.
+    model_build: Duration,
 }
 
-/// The builds that live cases need.
+/// The bundles that tests and live cases need.
 struct Ready {
-    quorate: PathBuf,
     /// The bundles by Kubernetes version.
     bundles: BTreeMap<String, PathBuf>,
 }
@@ -123,13 +126,18 @@ impl Ready {
 /// If something fails that is no test, such as a build or the installation of a package.
 pub fn run(options: &Options) -> Result<ExitCode> {
     let mut progress = Progress::open();
-    let program = build::live_cases(&mut progress)?;
+    let shard = options.shard.unwrap_or(Shard::WHOLE);
+    let rest = options.only.is_none() && shard.number == 1;
+    let program = if rest {
+        cargo::build_all(&mut progress)?
+    } else {
+        build::live_cases(&mut progress)?
+    };
     let all = live::cases(&program)?;
     if options.only.as_deref() == Some("list") {
         list(&all);
         return Ok(ExitCode::SUCCESS);
     }
-    let shard = options.shard.unwrap_or(Shard::WHOLE);
     let cases = shard.of(&live::choose(&all, options.full, options.only.as_deref())?);
     let mut test = Test {
         options,
@@ -141,11 +149,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         green_before: 0,
         plays: Vec::new(),
         terraform: Err("it was not looked for".to_owned()),
+        release: None,
+        model_build: Duration::ZERO,
     };
     test.announce(&cases);
     // The steps are: packages, quorate and the bundle; format, lints, licences and their tool, the collection and Ansible, building and running tests
     // and model; and those of Terraform.
-    let rest = options.only.is_none() && shard.number == 1;
     let plays = cases.iter().any(|case| PLAYS.contains(&case.name.as_str()));
     let modules = cases.iter().any(|case| case.name == TERRAFORM);
     let tier = if options.full {
@@ -176,10 +185,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if modules {
         test.terraform = terraform::for_live(&mut test.progress, test.ci)?;
     }
-    let ready = test.ready(&cases, &versions)?;
+    let ready = test.ready(&cases, &versions, rest)?;
     if rest {
         test.workspace(ready.as_ref())?;
+        let before = test.progress.built();
         test.model()?;
+        test.model_build = test.progress.built() - before;
         test.terraform(tier)?;
     }
     if let Some(ready) = &ready {
@@ -259,21 +270,35 @@ impl Test<'_> {
         }
     }
 
-    /// Builds `quorate` and a bundle of each of these Kubernetes versions. `None`: live cases cannot run here.
-    fn ready(&mut self, cases: &[Case], versions: &BTreeSet<&str>) -> Result<Option<Ready>> {
+    /// Builds the release, which only live cases need. On a slow machine none of them fits, and the build would exceed the time of CI.
+    fn release(&mut self) -> Result<PathBuf> {
+        let release = match self.release.take() {
+            Some(release) => release,
+            None => build::quorate(&mut self.progress)?,
+        };
+        Ok(self.release.insert(release).clone())
+    }
+
+    /// Builds a bundle of each of these Kubernetes versions. `rest`: [`cargo::build_all`] has built `quorate`. `None`: live cases cannot run here.
+    fn ready(
+        &mut self,
+        cases: &[Case],
+        versions: &BTreeSet<&str>,
+        rest: bool,
+    ) -> Result<Option<Ready>> {
         match Machine::look().obstacle() {
             None => {
-                let quorate = if cases.is_empty() {
-                    build::quorate_for_tests(&mut self.progress)?
+                let quorate = if rest {
+                    build::target_directory().join("debug/quorate")
                 } else {
-                    build::quorate(&mut self.progress)?
+                    self.release()?
                 };
                 let mut bundles = BTreeMap::new();
                 for &version in versions {
                     let bundle = build::bundle(&mut self.progress, &quorate, version)?;
                     bundles.insert(version.to_owned(), bundle);
                 }
-                Ok(Some(Ready { quorate, bundles }))
+                Ok(Some(Ready { bundles }))
             }
             Some(obstacle) if self.ci => bail!("CI runs everything, but {obstacle}"),
             Some(obstacle) => {
@@ -335,12 +360,13 @@ impl Test<'_> {
                 self.leave_out(case, "cut", why);
                 continue;
             }
+            let quorate = self.release()?;
             let began = self.progress.elapsed();
             let live::Outcome { counts, failures } = live::run(
                 &mut self.progress,
                 program,
                 case,
-                &ready.quorate,
+                &quorate,
                 ready.bundle(case.kubernetes.split(' ').next().unwrap_or_default())?,
                 &tools,
             )?;
@@ -370,7 +396,11 @@ impl Test<'_> {
             return None;
         }
         let (all, built) = (self.progress.elapsed(), self.progress.built());
-        does_not_fit(all, built, case.budget).map(|why| {
+        let to_build = match self.release {
+            Some(_) => Duration::ZERO,
+            None => self.model_build,
+        };
+        does_not_fit(all + to_build, built + to_build, case.budget).map(|why| {
             format!(
                 "live case {} is cut: {why}; run `cargo xtask test --only {}`",
                 case.name, case.name
@@ -416,7 +446,7 @@ fn does_not_fit(all: Duration, built: Duration, budget: Duration) -> Option<Stri
     for (what, gone, max) in [("tests", tested, MAIN_MAX), ("all", all, COLD_MAX)] {
         if gone + budget > max {
             return Some(format!(
-                "{what} may take {}, {} are gone, and it is expected to take {}",
+                "{what} may take {}, {} would be gone at its start, and it is expected to take {}",
                 seconds(max),
                 seconds(gone),
                 seconds(budget)

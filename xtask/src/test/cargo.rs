@@ -5,13 +5,21 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use super::{Ready, Test};
-use crate::build;
+use crate::{build, progress::Progress};
 
 /// Number of seeds of the simulation: in the main tier, and with `--full`.
 const SEEDS: [&str; 2] = ["1500", "20000"];
 
 /// The crate of the simulated cluster.
 const MODEL: &str = "quorate-testkit";
+
+/// Builds the live cases, `quorate` and the tests of [`Test::workspace`], and returns the path of the live cases. Separate commands would select other
+/// features of the libraries, and compile most crates twice.
+pub(super) fn build_all(progress: &mut Progress) -> Result<PathBuf> {
+    let mut all = build::cargo(&["build", "--workspace", "--exclude", MODEL, "--locked"]);
+    progress.build("Build the workspace", all.args(["--bins", "--tests"]))?;
+    Ok(build::target_directory().join("debug/quorate-live"))
+}
 
 impl Test<'_> {
     /// Runs the tests of all crates except the one whose tests run optimised in a separate step.
@@ -30,7 +38,6 @@ impl Test<'_> {
             environment = vec![
                 ("QUORATE_BUNDLE", bundle.to_path_buf()),
                 ("QUORATE_ETCD", bundle.join("bin/etcd")),
-                ("QUORATE_BINARY", ready.quorate.clone()),
             ];
         }
         self.cargo_tests(
