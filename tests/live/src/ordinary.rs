@@ -150,10 +150,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     never_half_reset(stage, hosts, file)?;
     for verb in [&convert[..], &["apply"]] {
         let again = stage.succeed(&[verb, &["--yes", "-f", file]].concat())?;
-        stage.check(
-            &format!("`{}` has nothing to do", verb[0]),
-            said(&again).to_lowercase().contains("nothing to do"),
-        );
+        let is_idle = said(&again).to_lowercase().contains("nothing to do");
+        stage.check(&format!("`{}` has nothing to do", verb[0]), is_idle);
+        if !is_idle {
+            stage.say(&said(&again));
+        }
     }
     at_old.finish_unharmed(stage, &part_old)?;
     at_new.finish_unharmed(stage, &part_new)?;
