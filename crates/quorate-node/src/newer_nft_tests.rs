@@ -21,8 +21,11 @@ $apt update
 cd "$1/archives"
 $apt download nftables libnftables1 libnftnl11 libmnl0 libxtables12 libgmp10 libjansson4 libedit2 libtinfo6 libbsd0 libmd0 libc6
 for package in *.deb; do dpkg-deb --extract "$package" "$1/root"; done
-cd "$1/root/usr/lib"/*-linux-gnu*
-printf '#!/bin/sh\nexec %s --library-path %s %s "$@"\n' "$PWD"/ld-linux-*.so.* "$PWD" "$1/root/usr/sbin/nft" >"$1/partial"
+cat >"$1/partial" <<'END'
+#!/bin/sh
+usr=$(dirname "$0")/root/usr
+exec "$usr/lib"/*-linux-gnu*/ld-linux-*.so.* --library-path "$(echo "$usr/lib"/*-linux-gnu*)" "$usr/sbin/nft" "$@"
+END
 chmod +x "$1/partial"
 "$1/partial" --version
 mv "$1/partial" "$1/nft"
