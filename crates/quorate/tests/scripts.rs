@@ -516,7 +516,7 @@ fn short(stdout: &str, stderr: &str) -> String {
     out
 }
 
-/// Replaces the IDs of runs.
+/// Replaces the IDs of runs, and the hash of this program.
 fn redacted(text: &str) -> String {
     let word = |word: &str| {
         let bare = word.trim_matches([' ', '\n', '`', ':', ',', ')', '(']);
@@ -527,7 +527,13 @@ fn redacted(text: &str) -> String {
             word.to_owned()
         }
     };
-    text.split_inclusive([' ', '\n']).map(word).collect()
+    let line = |line: &str| match line.split_once("\"binary\": \"") {
+        Some((before, rest)) if rest.len() > 64 => {
+            format!("{before}\"binary\": \"[HASH]{}", &rest[64..])
+        }
+        _ => line.split_inclusive([' ', '\n']).map(word).collect(),
+    };
+    text.split_inclusive('\n').map(line).collect()
 }
 
 /// Replaces durations by zero, and the widths that depend on them.
