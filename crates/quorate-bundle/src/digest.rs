@@ -6,8 +6,8 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::str::FromStr;
 
+use quorate_base::sha256::{self, Digest as _};
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
 use thiserror::Error;
 
 /// A SHA-256 digest. Its text form has 64 hexadecimal digits.
@@ -23,7 +23,7 @@ pub struct DigestError(usize);
 impl Sha256 {
     /// The digest of some bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        Self(sha2::Sha256::digest(bytes).into())
+        Self(sha256::Sha256::digest(bytes).into())
     }
 }
 
@@ -100,7 +100,7 @@ pub fn hash_file(path: &Path, seen: &mut dyn FnMut(u64)) -> io::Result<Content> 
 /// A writer that hashes the bytes written through it.
 pub(crate) struct Hashing<W> {
     inner: W,
-    state: sha2::Sha256,
+    state: sha256::Sha256,
     size: u64,
 }
 
@@ -108,7 +108,7 @@ impl<W: Write> Hashing<W> {
     pub(crate) fn new(inner: W) -> Self {
         Self {
             inner,
-            state: sha2::Sha256::new(),
+            state: sha256::Sha256::new(),
             size: 0,
         }
     }
@@ -137,11 +137,11 @@ impl<W: Write> Write for Hashing<W> {
 }
 
 /// A digest of named parts. The length precedes each part, so different lists of parts cannot produce the same input.
-pub(crate) struct Inputs(sha2::Sha256);
+pub(crate) struct Inputs(sha256::Sha256);
 
 impl Inputs {
     pub(crate) fn new() -> Self {
-        Self(sha2::Sha256::new())
+        Self(sha256::Sha256::new())
     }
 
     pub(crate) fn add(&mut self, name: &str, value: impl AsRef<[u8]>) {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
+use quorate_base::sha256::{Digest, Sha256};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
@@ -199,7 +199,7 @@ impl Seal {
                 self.bytes
             ));
         }
-        let seen: [u8; SUM_LEN] = self.hasher.finalize_reset().into();
+        let seen: [u8; SUM_LEN] = std::mem::take(&mut self.hasher).finalize().into();
         if seen != sent {
             return Err(format!(
                 "the SHA-256 of its {} bytes is not the one etcd sent",

@@ -2,9 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_base::{escape, utc};
 use quorate_plan::Operator;
-use sha2::{Digest as _, Sha256};
 
 /// Describes this process as the operator of the run with this ID.
 ///

@@ -17,13 +17,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_base::{file, utc};
 use quorate_plan::{
     Ensure, Event, HostState,
     state::{self, PodNetwork},
 };
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::{
     decisions::DecisionLog,

@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 
 use crate::{
     durable::{self, FileError},

@@ -10,9 +10,9 @@ use std::{
 };
 
 use quorate_backup::archive::{self, Entry, SNAPSHOT};
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{observation::Backup, wire::BACKUP_PART_BYTES_MAX};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::{
     backup::take::{Origin, Taken},

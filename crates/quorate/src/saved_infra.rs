@@ -8,10 +8,10 @@ use std::{
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_infra::terraform_cli::ToolVersion;
 use quorate_plan::{ClusterName, MemberId, Observation, Quorum};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::{
     cluster::Configured, exit::Exit, failure::Failure, saved::write_saved, show::json::API_VERSION,

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use sha2::{Digest as _, Sha256};
+use quorate_base::sha256::{Digest as _, Sha256};
 
 use super::command::SetupError;
 

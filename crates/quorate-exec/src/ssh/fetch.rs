@@ -14,8 +14,8 @@ use nix::{
     fcntl::{PosixFadviseAdvice, posix_fadvise},
     sys::statvfs::fstatvfs,
 };
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
-use sha2::{Digest as _, Sha256};
 use tokio::{
     fs::File,
     io::{

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use tokio::{
     fs::File,
     io::{AsyncReadExt as _, AsyncWriteExt as _},

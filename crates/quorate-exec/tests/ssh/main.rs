@@ -13,6 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_exec::{
     Backups, Control, HostError, Hosts as _, Look, NodeBinary, SshAccess, SshHosts, SshSettings,
 };
@@ -20,7 +21,6 @@ use quorate_plan::{
     Change, Claim, Fence, HostState, NodeName, Observation, Operator, Request, Sealed,
     SecretTransfer, Seen, observation::HostReport, state,
 };
-use sha2::{Digest as _, Sha256};
 use sshd::Sshd;
 
 /// The test cases by name.

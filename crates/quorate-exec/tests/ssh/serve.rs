@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Fence, HostState, Intent, Refusal, Request, Sealed, Seen,
     admit::Recipient,
@@ -12,7 +13,6 @@ use quorate_plan::{
     state,
     wire::{Answer, Call, GREETING, Outcome},
 };
-use sha2::{Digest as _, Sha256};
 
 /// The backup of this host.
 pub const BACKUP: &[u8] = b"age-encryption.org/v1\nnobody here can read it";

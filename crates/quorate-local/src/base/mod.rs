@@ -8,8 +8,8 @@ mod debootstrap;
 
 use std::path::{Path, PathBuf};
 
+use quorate_base::sha256::{Digest, Sha256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::error::{During, Error, Result};
 use crate::{requirements, store};

@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     guard::{needed_for_snapshot, snapshot_reserve},
     observation::Snapshot,
 };
-use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{

@@ -11,13 +11,13 @@ mod tests;
 
 use std::{collections::BTreeMap, path::PathBuf};
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Refusal,
     certificates::{Question, RENEWABLE, Reply, SERVING, SignedCertificate, stem},
     state::CertificatesInstalled,
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
-use sha2::{Digest as _, Sha256};
 
 use crate::{clients, durable, error::ActionError, facts, paths::Paths, shown, utc};
 use leaf::Leaf;

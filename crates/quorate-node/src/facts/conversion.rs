@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Missing, Seen,
     observation::{Backup, EndpointName, HostConversion, Look, Manifest, Readyz, Receipt},
 };
-use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use super::{

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_kube::{Client, KubeError};
 use quorate_plan::{
     Missing, Seen,
@@ -10,7 +11,6 @@ use quorate_plan::{
     observation::{ApiConversion, ConversionLook, Stored},
 };
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use super::{

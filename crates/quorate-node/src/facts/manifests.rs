@@ -7,6 +7,7 @@ use std::{
     path::Path,
 };
 
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Seen,
     dry_run::FILES,
@@ -14,7 +15,6 @@ use quorate_plan::{
     proxies, secrets,
 };
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use crate::{

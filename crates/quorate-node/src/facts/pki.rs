@@ -7,12 +7,12 @@ use std::{
 };
 
 use base64::Engine as _;
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     observation::{Certificate, Pki},
     secrets,
 };
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use x509_parser::{
     extensions::{GeneralName, ParsedExtension},
     pem::Pem,

@@ -9,9 +9,9 @@ use base64::{
 };
 use clap::Args;
 use quorate_base::file;
+use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_exec::{Control, HostKeys, host_keys};
 use quorate_plan::{NodeName, spec::Provider};
-use sha2::{Digest as _, Sha256};
 
 use crate::{
     args::FileArgument,

@@ -150,7 +150,8 @@ async fn wait_until_closed(
 }
 
 fn digest(text: &str) -> String {
-    facts::hex(&<sha2::Sha256 as sha2::Digest>::digest(text))
+    use quorate_base::sha256::{Digest as _, Sha256};
+    facts::hex(&Sha256::digest(text))
 }
 
 async fn running(work: &Work<'_>, pod: &str) -> Result<BTreeSet<String>, ActionError> {
