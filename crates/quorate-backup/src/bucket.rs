@@ -20,7 +20,7 @@ use quorate_base::escape;
 use quorate_plan::{ClusterName, s3_url::S3Url};
 
 use crate::{
-    Hashed,
+    Hashed, has_room,
     store::{self, RECORD, Record, Store},
 };
 
@@ -186,10 +186,13 @@ impl Bucket {
         folder.create(&store.folder).map_err(&failed)?;
         let partial = tempfile::NamedTempFile::with_prefix_in(".partial-", &store.folder);
         let partial = partial.map_err(&failed)?;
-        if !self
-            .read(record, partial.as_file(), &failed, progress)
-            .await?
-        {
+        has_room(partial.as_file(), record.bytes).map_err(&failed)?;
+        let save = |part: &[u8]| {
+            let mut file = partial.as_file();
+            let saved = has_room(file, part.len() as u64).and_then(|()| file.write_all(part));
+            saved.map_err(&failed)
+        };
+        if !self.read(record, save, progress).await? {
             return Err(BucketError::Damaged(store::name(&record.summary)));
         }
         partial.as_file().sync_all().map_err(&failed)?;
@@ -200,19 +203,19 @@ impl Bucket {
     async fn read(
         &self,
         record: &Record,
-        into: impl Write,
-        failed: &dyn Fn(io::Error) -> BucketError,
+        save: impl Fn(&[u8]) -> Result<(), BucketError>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<bool, BucketError> {
         let [key, _] = self.keys(record);
-        let mut into = Hashed::new(into);
+        let mut hashed = Hashed::new(io::sink());
         for start in (0..record.bytes).step_by(PART_BYTES as usize) {
             let end = record.bytes.min(start + PART_BYTES);
             let part = self.objects.get_range(&key, start..end).await?;
-            into.write_all(&part).map_err(failed)?;
+            save(&part)?;
+            hashed.write_all(&part).expect("a sink takes everything");
             progress(end);
         }
-        Ok(into.sum() == (record.bytes, record.sha256.clone()))
+        Ok(hashed.sum() == (record.bytes, record.sha256.clone()))
     }
 
     /// The archives that are older than the newest `keep` intact ones. It reads those, unless nothing could be deleted anyway.
@@ -227,8 +230,7 @@ impl Bucket {
                 return Ok(Vec::new());
             }
             let record = records.next().expect("there are more than wanted");
-            let failed = unusable(Path::new(""));
-            if self.read(&record, io::sink(), &failed, &mut drop).await? {
+            if self.read(&record, |_| Ok(()), &mut drop).await? {
                 wanted -= 1;
             }
         }

@@ -6,6 +6,8 @@ pub mod archive;
 pub mod bucket;
 mod hashed;
 pub mod keys;
+mod space;
 pub mod store;
 
 pub use hashed::Hashed;
+pub use space::has_room;

@@ -4,16 +4,13 @@
 use std::{
     collections::BTreeSet,
     io::{self, SeekFrom},
-    os::fd::AsFd,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use nix::{
-    fcntl::{PosixFadviseAdvice, posix_fadvise},
-    sys::statvfs::fstatvfs,
-};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use quorate_backup::has_room;
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
 use tokio::{
@@ -36,9 +33,6 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// How often progress is reported.
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-
-/// Space that a download leaves free on this machine, for the journal and for other programs.
-const RESERVE_BYTES: u64 = 64 << 20;
 
 /// The header of an age file.
 const AGE: &[u8] = b"age-encryption.org/v1\n";
@@ -282,26 +276,6 @@ fn sweep(folder: &Path, node: &NodeName) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks that this much can be added to a file, and that the reserve stays free.
-fn has_room(file: impl AsFd, bytes: u64) -> io::Result<()> {
-    // Some network file systems report no size. They fail the write instead.
-    let Some(disk) = fstatvfs(file).ok().filter(|disk| disk.blocks() > 0) else {
-        return Ok(());
-    };
-    let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
-    if free_bytes.saturating_sub(bytes) >= RESERVE_BYTES {
-        return Ok(());
-    }
-    Err(io::Error::new(
-        io::ErrorKind::StorageFull,
-        format!(
-            "No space left on device: {} MiB are free, and {} MiB must stay free",
-            free_bytes >> 20,
-            RESERVE_BYTES >> 20
-        ),
-    ))
-}
-
 pub(super) fn here(path: &Path) -> impl FnOnce(io::Error) -> SshFailure {
     let path = path.to_owned();
     move |error| SshFailure::Here {
@@ -488,15 +462,6 @@ mod tests {
         assert_eq!(left().len(), 4, "{:?}", left());
         drop((one, two));
         assert_eq!(left(), kept.map(str::to_owned).into());
-    }
-
-    #[test]
-    fn a_download_leaves_the_reserve_free() {
-        let file = tempfile::tempfile().unwrap();
-        has_room(&file, 1).unwrap();
-        let error = has_room(&file, u64::MAX).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert!(error.to_string().ends_with("64 MiB must stay free"));
     }
 
     #[tokio::test]
