@@ -124,6 +124,22 @@ impl Client {
         })
     }
 
+    /// Counts the keys that this member had at a revision. Works without a quorum.
+    ///
+    /// # Errors
+    /// See [`EtcdError`].
+    pub async fn count_local(&self, revision: i64, within: Duration) -> Result<u64, EtcdError> {
+        let request = wire::RangeRequest {
+            key: prefix_start(b""),
+            range_end: prefix_end(b""),
+            limit: 1,
+            revision,
+            serializable: true,
+        };
+        let answer = self.range(request, within).await?;
+        Ok(u64::try_from(answer.count).unwrap_or_default())
+    }
+
     /// Writes a key and returns the new revision.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
-//! Takes a backup, and proves it: the snapshot is restored into a temporary etcd, whose keys must have the same hash as those of the source. Start at
-//! [`Taken::new`].
+//! Takes a backup, and proves it: the snapshot is restored into a temporary etcd, whose keys must have the same hash and number as those of the
+//! source. Start at [`Taken::new`].
 
 use std::{
     collections::BTreeMap,
@@ -123,7 +123,7 @@ impl Taken {
                 Origin::Member | Origin::DataDirectory => utc::now(),
             };
             removal::remove_folder(&scratch)?;
-            let (hash, snapshot) = match origin {
+            let (source, snapshot) = match origin {
                 Origin::Member | Origin::IsolatedMember => {
                     say("taking a snapshot");
                     let member = clients::etcd(paths, clients::LOCAL_ETCD)?;
@@ -151,7 +151,7 @@ impl Taken {
             let mut files = files::to_back_up(paths, manifests, say)?;
             let verify = async |etcd: &Client| {
                 let (revision, keys) = count_keys(etcd).await?;
-                if !has_hash(etcd, &hash).await? {
+                if !has_content(etcd, &source).await? {
                     return Ok(None);
                 }
                 let secrets = secrets::check(etcd, etcd_prefix(manifests), files.values()).await?;
@@ -232,14 +232,22 @@ fn modified_s(about: &fs::Metadata) -> u64 {
     about.mtime().try_into().unwrap_or_default()
 }
 
+/// What a member had at one revision.
+pub(super) struct Content {
+    pub(super) hash: HashKv,
+    pub(super) keys: u64,
+}
+
 /// Reads what the member has. That needs no quorum.
 pub(super) async fn hash_and_save(
     etcd: &Client,
     path: &Path,
-) -> Result<(HashKv, Snapshot), ActionError> {
+) -> Result<(Content, Snapshot), ActionError> {
     let hash = etcd.hash_kv(0, DATABASE_WITHIN).await;
     let hash = hash.map_err(ActionError::etcd("hashing its keys"))?;
-    Ok((hash, snapshot::save(etcd, path).await?))
+    let keys = etcd.count_local(hash.revision, DATABASE_WITHIN).await;
+    let keys = keys.map_err(ActionError::etcd("counting its keys"))?;
+    Ok((Content { hash, keys }, snapshot::save(etcd, path).await?))
 }
 
 /// The revision of a restored snapshot, and its number of keys.
@@ -250,21 +258,24 @@ pub(super) async fn count_keys(restored: &Client) -> Result<(u64, u64), ActionEr
 }
 
 /// Compares the restored keys with those of the source. `false`: a compaction came in between.
-async fn has_hash(restored: &Client, source: &HashKv) -> Result<bool, ActionError> {
-    let hash = restored.hash_kv(source.revision, DATABASE_WITHIN).await;
+pub(super) async fn has_content(restored: &Client, source: &Content) -> Result<bool, ActionError> {
+    let revision = source.hash.revision;
+    let hash = restored.hash_kv(revision, DATABASE_WITHIN).await;
     let hash = hash.map_err(ActionError::etcd("hashing the restored keys"))?;
-    if hash.compact_revision != source.compact_revision {
+    if hash.compact_revision != source.hash.compact_revision {
         return Ok(false);
     }
-    if hash.hash == source.hash {
+    let keys = restored.count_local(revision, DATABASE_WITHIN).await;
+    let keys = keys.map_err(ActionError::etcd("counting the restored keys"))?;
+    if (hash.hash, keys) == (source.hash.hash, source.keys) {
         return Ok(true);
     }
     Err(ActionError::unexpected(
         format!(
-            "hash {} at revision {} in the restored snapshot",
-            source.hash, source.revision
+            "{} keys with hash {} at revision {revision} in the restored snapshot",
+            source.keys, source.hash.hash
         ),
-        hash.hash.to_string(),
+        format!("{keys} keys with hash {}", hash.hash),
         "check the disk and memory of this host, and take the backup on another one with --node",
     ))
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::{
-    backup::take::hash_and_save,
+    backup::take::{has_content, hash_and_save},
     lab::{Lab, SOON, eventually},
 };
 
@@ -151,6 +151,10 @@ async fn a_member_without_a_quorum_gives_a_snapshot_and_no_turn() {
     let errors = Duration::ZERO;
     let refused = take(&lab, 1, Limits { errors, ..SHORT }).await;
     assert!(matches!(refused, Err(NoTurn::Etcd(_))), "{refused:?}");
-    let (hash, _) = hash_and_save(&etcd, &lab.path("snapshot")).await.unwrap();
-    assert_eq!(hash.revision, revision);
+    let (mut content, _) = hash_and_save(&etcd, &lab.path("snapshot")).await.unwrap();
+    assert_eq!((content.hash.revision, content.keys), (revision, 1));
+    assert!(has_content(&etcd, &content).await.unwrap());
+    content.keys = 2;
+    let error = has_content(&etcd, &content).await.unwrap_err();
+    assert!(error.to_string().contains("expected 2 keys"), "{error}");
 }
