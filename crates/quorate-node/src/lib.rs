@@ -62,7 +62,7 @@ mod testing;
 use quorate_base::utc;
 
 pub use backup::{
-    scheduled::run_scheduled,
+    scheduled::{after_scheduled, run_scheduled},
     secrets::SecretsCheck,
     transfer::{receive_archive, send_archive},
     trial::try_restore,

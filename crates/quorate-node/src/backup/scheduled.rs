@@ -16,7 +16,7 @@ use quorate_plan::{
 use super::{
     programs::wait_for_quorum,
     snapshot::{Reserving, has_room_for},
-    take::{Origin, QUORUM_WITHIN, Taken},
+    take::{Origin, QUORUM_WITHIN, Taken, WORK_FOLDER, WorkFolder},
     turn::{self, Turn},
 };
 use crate::{
@@ -40,7 +40,41 @@ pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {
 /// # Errors
 /// If the backup failed, or was taken without a quorum.
 pub async fn run_scheduled(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
-    let result = Box::pin(run(paths, say)).await;
+    record(paths, Box::pin(run(paths, say)).await, say)
+}
+
+/// Cleans up after the service, with the values of systemd's `SERVICE_RESULT` and `EXIT_STATUS`. A process that was killed has neither removed its
+/// unencrypted snapshot nor recorded its failure.
+///
+/// # Errors
+/// If the backup was killed, unless by a shutdown or `systemctl stop`; or if its files cannot be removed.
+pub fn after_scheduled(
+    paths: &Paths,
+    result: &str,
+    status: &str,
+    say: &dyn Fn(&str),
+) -> Result<(), ActionError> {
+    WorkFolder::remove_unused(paths, WORK_FOLDER)?;
+    if matches!(
+        (result, status),
+        ("success" | "exit-code", _) | ("signal", "TERM")
+    ) {
+        return Ok(());
+    }
+    let killed = ActionError::unexpected(
+        "a finished backup",
+        format!("it was killed ({result}, {status})"),
+        "check this host's free memory and the speed of its disk",
+    );
+    record(paths, Err(killed), say)
+}
+
+/// Records the result of a backup for `quorate status` and in the metrics, and returns it.
+fn record(
+    paths: &Paths,
+    result: Result<(), ActionError>,
+    say: &dyn Fn(&str),
+) -> Result<(), ActionError> {
     if matches!(backups::look(paths), Ok(None)) {
         return result;
     }

@@ -36,6 +36,9 @@ use crate::{
 
 pub(super) const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 
+/// The name of the [`WorkFolder`] of a backup.
+pub(super) const WORK_FOLDER: &str = "backup-work";
+
 /// Where a snapshot comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -55,9 +58,7 @@ pub(crate) struct WorkFolder {
 
 impl WorkFolder {
     pub(super) fn new(paths: &Paths, name: &str, say: &dyn Fn(&str)) -> Result<Self, FileError> {
-        durable::private_folder(&paths.run(""))?;
-        let path = paths.run(&format!("{name}.lock"));
-        let lock = File::create(&path).map_err(FileError::new("open", &path))?;
+        let (path, lock) = Self::lock_file(paths, name)?;
         if lock.try_lock().is_err() {
             say("waiting for another backup on this node");
             lock.lock().map_err(FileError::new("lock", &path))?;
@@ -66,6 +67,22 @@ impl WorkFolder {
         removal::remove_folder(&path)?;
         durable::private_folder(&path)?;
         Ok(Self { path, _lock: lock })
+    }
+
+    /// Removes what a killed process has left. A process that holds the lock has done that itself.
+    pub(super) fn remove_unused(paths: &Paths, name: &str) -> Result<(), FileError> {
+        let (_, lock) = Self::lock_file(paths, name)?;
+        if lock.try_lock().is_ok() {
+            removal::remove_folder(&paths.state(name))?;
+        }
+        Ok(())
+    }
+
+    fn lock_file(paths: &Paths, name: &str) -> Result<(PathBuf, File), FileError> {
+        durable::private_folder(&paths.run(""))?;
+        let path = paths.run(&format!("{name}.lock"));
+        let lock = File::create(&path).map_err(FileError::new("open", &path))?;
+        Ok((path, lock))
     }
 }
 
@@ -92,7 +109,7 @@ impl Taken {
         origin: Origin,
         say: &dyn Fn(&str),
     ) -> Result<Self, ActionError> {
-        let folder = WorkFolder::new(paths, "backup-work", say)?;
+        let folder = WorkFolder::new(paths, WORK_FOLDER, say)?;
         let report = observe(paths, cluster).await?;
         let manifests = report.facts.manifests.get()?;
         let etcd = manifests.get("etcd").ok_or_else(|| {

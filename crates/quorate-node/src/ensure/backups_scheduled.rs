@@ -23,7 +23,8 @@ impl Act for state::BackupsScheduled {
         // `User` sets HOME, where AWS's profiles are. The time limit is an hour for the turn, and two for the backup.
         let service = format!(
             "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\nUser=root\n\
-             ExecStart=/var/lib/quorate/bin/quorate-{binary} node scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
+             ExecStart=/var/lib/quorate/bin/quorate-{binary} node scheduled-backup\n\
+             ExecStopPost=/var/lib/quorate/bin/quorate-{binary} node after-scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
         );
         let hours = match schedule.every_hours {
             24 => "00".to_owned(),

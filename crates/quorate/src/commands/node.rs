@@ -36,6 +36,8 @@ pub enum Command {
     },
     /// Take a backup and keep it on this host.
     ScheduledBackup,
+    /// Clean up after a scheduled backup, and record that it was killed if systemd says so.
+    AfterScheduledBackup,
 }
 
 /// Runs the command.
@@ -82,6 +84,13 @@ pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure
             let voice = console.voice();
             quorate_node::run_scheduled(&Paths::host(), &|line| voice.say(line))
                 .await
+                .map_err(failed)
+        }
+        Command::AfterScheduledBackup => {
+            let [result, status] = ["SERVICE_RESULT", "EXIT_STATUS"]
+                .map(|name| std::env::var(name).unwrap_or_else(|_| "unknown".to_owned()));
+            let voice = console.voice();
+            quorate_node::after_scheduled(&Paths::host(), &result, &status, &|line| voice.say(line))
                 .map_err(failed)
         }
     }
