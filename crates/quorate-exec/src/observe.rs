@@ -115,6 +115,11 @@ async fn considered<H: Hosts, I: Infra>(
                 Some(waiting) => (waiting, arrived, pace::SETTLING_MAX),
                 None => return (seen.clone(), planning),
             },
+            // One slow response of a healthy API server is no reason to ask the operator for a run.
+            (None, None) if only_waits(&planning) => {
+                let waiting = coming_up(&planning).unwrap_or_default();
+                (waiting, began, pace::FIRST_LOOK_MAX)
+            }
             (None, None) => return (seen.clone(), planning),
         };
         if since.elapsed() >= at_most {
@@ -137,6 +142,14 @@ fn arriving(planning: &Planning) -> Option<Vec<Waiting>> {
     let waits =
         planning.plan.is_empty() && planning.refused.is_empty() && !planning.waiting.is_empty();
     waits.then(|| planning.waiting.clone())
+}
+
+/// Whether there is a plan, and it changes nothing.
+fn only_waits(planning: &Planning) -> bool {
+    let plan = &planning.plan;
+    planning.refused.is_empty()
+        && !plan.is_empty()
+        && plan.steps().all(|step| step.ensure.only_waits())
 }
 
 /// Returns what becomes available by itself on hosts that have just booted: etcd elects a leader, and API servers start.
