@@ -76,8 +76,7 @@ pub async fn pull_images(
             Err(format!("{registry} was not reached for the image before"))
         } else {
             pull(&socket, image).await.map_err(|status| {
-                // If the registry lacks one image, it may still have the others.
-                if !matches!(status.code(), Code::NotFound | Code::PermissionDenied) {
+                if !concerns_one_image(&status) {
                     unreachable.insert(registry.to_owned());
                 }
                 shown::line(status.message())
@@ -90,6 +89,16 @@ pub async fn pull_images(
         out.flush()?;
     }
     Ok(())
+}
+
+/// Whether the registry has responded that it lacks or withholds an image. It may still provide the others.
+fn concerns_one_image(status: &Status) -> bool {
+    // containerd reports missing credentials with the code Unknown.
+    let message = status.message().to_lowercase();
+    matches!(status.code(), Code::NotFound | Code::PermissionDenied)
+        || ["authoriz", "access denied", "403 forbidden"]
+            .iter()
+            .any(|words| message.contains(words))
 }
 
 /// The name of the registry in an image reference.
@@ -158,6 +167,19 @@ mod tests {
             ("busybox", "docker.io"),
         ] {
             assert_eq!(registry(image), expected);
+        }
+    }
+
+    #[test]
+    fn a_private_image_does_not_make_its_registry_unreachable() {
+        for (status, expected) in [
+            (Status::not_found("not found"), true),
+            (Status::unknown("failed to authorize: no token"), true),
+            (Status::unknown("HEAD request: 401 Unauthorized"), true),
+            (Status::unknown("dial tcp: i/o timeout"), false),
+            (Status::deadline_exceeded("it was not pulled"), false),
+        ] {
+            assert_eq!(concerns_one_image(&status), expected, "{status}");
         }
     }
 
