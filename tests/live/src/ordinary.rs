@@ -256,9 +256,26 @@ fn without_the_first(
             api.kubectl(stage, &ready).is_ok_and(|ready| ready == "3")
         },
     );
+    resolves_names(stage, &foreign.hosts);
     workload.goes_on(stage)?;
     workload.reader_reads(stage, "without the first master")?;
     load.finish(stage, &parts)
+}
+
+/// Each worker asks the Service of cluster DNS for the address of the API. Ten responses in a row show that it has no dead endpoint.
+fn resolves_names(stage: &mut Stage, hosts: &Bare) {
+    // `dd` makes one datagram of the query. The response ends with the address.
+    const QUERIES: &str = r#"bash -ec 'for _ in $(seq 10); do
+        exec 3<>/dev/udp/10.96.0.10/53
+        printf "\1\1\1\0\0\1\0\0\0\0\0\0\12kubernetes\7default\3svc\7cluster\5local\0\0\1\0\1" | dd bs=512 iflag=fullblock >&3
+        timeout 2 dd bs=512 count=1 <&3 | tail -c 4 | od -An -tu1 | tr -s " " . | grep -x .10.96.0.1
+    done'"#;
+    for worker in WORKERS {
+        let what = format!("cluster DNS responds to {worker}");
+        stage.wait(&what, Duration::from_secs(60), |_| {
+            hosts.holds(worker, QUERIES)
+        });
+    }
 }
 
 /// Checks that `quorate adopt` reports the cluster as ready and changes nothing.
