@@ -1,4 +1,4 @@
-//! Checks of backups for the cases in [`crate::restore`]: the timer, turns, full disks, stock tools, and secrets outside archives.
+//! Checks of backups for the cases in [`crate::restore`]: the timer, turns, kills, full disks, stock tools, and secrets outside archives.
 
 use std::{fs, io::Read as _, path::Path, process::Command, thread, time::Duration};
 
@@ -14,6 +14,8 @@ use crate::{
 
 /// The operator's key, relative to the directory of a case.
 pub const IDENTITY: &str = "state/quorate/backup-identity.txt";
+
+const SERVICE: &str = "quorate-backup.service";
 
 /// The timer starts a backup by itself, and promtool accepts its metrics and the alert rules.
 pub fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
@@ -46,7 +48,6 @@ pub fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
 
 /// Sets a schedule, and starts the service on all nodes at once. Each takes a backup, and their turns do not overlap.
 pub fn take_turns(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> Result<()> {
-    const SERVICE: &str = "quorate-backup.service";
     // journald dates a line when it reads it, which may be late on a busy machine. A backup takes longer than this.
     const LAG_S: f64 = 0.3;
     stage.succeed(&["backup", "schedule", "--yes", "-f", file])?;
@@ -84,6 +85,50 @@ pub fn take_turns(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -
         turns.len() == nodes.len() && turns.windows(2).all(|two| two[0].1 <= two[1].0 + LAG_S),
     );
     stage.check("a node has waited for another one", waited > 0);
+    Ok(())
+}
+
+/// A scheduled backup is stopped, and another one is killed. Neither leaves its snapshot, and only the second one is a failure.
+pub fn interrupted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    for (how, exit_code) in [("stop", 0), ("kill --signal KILL", 10)] {
+        let script = format!(
+            "cd /var/lib/quorate; systemctl start --no-block {SERVICE}
+             timeout 120 sh -c 'until test -s backup-work/etcd.snapshot; do sleep 0.02; done'
+             systemctl {how} {SERVICE}
+             timeout 60 sh -c 'until systemctl show -P ActiveState {SERVICE} | grep -qx -e failed -e inactive; do sleep 0.1; done'
+             find . -name backup-work; systemctl show -P Result {SERVICE}"
+        );
+        let left = hosts.run("cp-3", &script)?;
+        let what = format!("`systemctl {how}` ends a backup, which leaves no snapshot");
+        stage.check_eq(&what, &left.trim(), &"signal");
+        let status = stage.quorate(&["status", "-f", file])?;
+        stage.check_eq(
+            "`status` only reports the kill",
+            &(status.status.code(), said(&status).contains("was killed")),
+            &(Some(exit_code), exit_code != 0),
+        );
+    }
+    hosts.run("cp-3", &format!("systemctl start {SERVICE}"))?;
+    healthy(stage, file, Duration::from_secs(60))
+}
+
+/// Two nodes lose power. After its wait for a quorum, the third saves its data and records a failure.
+pub fn without_quorum(stage: &mut Stage, hosts: &Bare) -> Result<()> {
+    hosts.power_off("cp-2")?;
+    hosts.power_off("cp-3")?;
+    let newest = || hosts.run("cp-1", "ls -t /var/lib/quorate/backups/*.age | head -1");
+    let before = newest()?;
+    hosts.run("cp-1", &format!("systemctl start --no-block {SERVICE}"))?;
+    stage.wait("the backup fails", Duration::from_secs(600), |_| {
+        hosts.holds("cp-1", &format!("systemctl is-failed {SERVICE}"))
+    });
+    stage.check("it has saved an archive", newest()? != before);
+    let log = hosts.run("cp-1", &format!("journalctl -o cat -n 20 -u {SERVICE}"))?;
+    stage.say(&log);
+    stage.check(
+        "it says what the archive may lack",
+        log.contains("may lack later writes"),
+    );
     Ok(())
 }
 

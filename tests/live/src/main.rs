@@ -66,6 +66,7 @@ mod readme;
 mod reboot;
 mod registry;
 mod restore;
+mod restore_encrypted;
 mod rpm_repository;
 mod settings;
 mod shared_address;
@@ -230,9 +231,9 @@ const CASES: &[Case] = &[
     Case {
         name: "offsite",
         full: true,
-        budget_s: 360,
+        budget_s: 760,
         kubernetes: None,
-        about: "a new cluster schedules backups, uploads them with a write-only key, and is restored from the bucket; S3 is a stand-in",
+        about: "a new cluster uploads scheduled backups with a write-only key, and is restored from the bucket; backups that are killed or lack a quorum; S3 is a stand-in",
         run: offsite::run,
     },
     Case {
@@ -242,6 +243,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all control-plane nodes are lost and restored",
         run: restore::disaster,
+    },
+    Case {
+        name: "restore-encrypted",
+        full: true,
+        budget_s: 360,
+        kubernetes: None,
+        about: "Secrets are encrypted at rest; all control-plane nodes are lost, and restored from one archive",
+        run: restore_encrypted::run,
     },
     Case {
         name: "restore-killed",

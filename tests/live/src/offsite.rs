@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::{
+    backups,
     bare::Bare,
     bring_up::nothing_to_do,
     judge::Api,
@@ -99,7 +100,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "`apply` names the new key",
         applied.contains("backup-identity.txt"),
     );
-    let places = stored_on(stage, &["-f", file])?;
+    let mut places = stored_on(stage, &["-f", file])?;
+    // The timers are real, so a node may have taken a second one.
+    places.dedup();
     stage.check_eq(
         "each node has a backup",
         &places,
@@ -152,10 +155,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", file])?;
     moto.stop_checking()?;
     let places = stored_on(stage, &["--local", "--s3", PLACE, "-f", file])?;
-    stage.check_eq(
-        "each node has uploaded a backup",
-        &places,
-        &vec!["s3://backups".to_owned(); 3],
+    stage.check(
+        &format!("each node has uploaded a backup: {places:?}"),
+        places.len() >= NODES.len() && places.iter().all(|place| place == "s3://backups"),
     );
 
     let fetched = stage.succeed(&[
@@ -193,7 +195,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let members = etcd["members"].as_array().into_iter().flatten();
     let healthy = members.filter(|member| member["healthy"] == true).count();
     stage.check_eq("`etcd status` shows healthy members", &healthy, &3);
-    Ok(())
+    backups::interrupted(stage, &hosts, file)?;
+    backups::without_quorum(stage, &hosts)
 }
 
 /// The places of the backups that `quorate backup list` shows, sorted.
