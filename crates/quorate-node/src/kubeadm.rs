@@ -291,6 +291,7 @@ pub(crate) mod tests {
     pub(crate) fn settings() -> ClusterSettings {
         ClusterSettings {
             timers: Default::default(),
+            by_hand: Default::default(),
             extra: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),

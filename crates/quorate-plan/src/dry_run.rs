@@ -172,7 +172,12 @@ pub(crate) fn compare_with_backup(
     }
     let own = Settings::of(node, facts, &manifests)?;
     let saved = Settings::at(&backup.summary.node, &backup.addresses, &backup.manifests);
-    Ok(differences(&own, &[saved]))
+    let mut found = differences(&own, &[saved]);
+    // Earlier backups lack the digests of files in kubeadm's folder of certificates. The flag that names one is compared.
+    found.retain(|one| {
+        !(one.what.starts_with("file ") && one.control_plane_nodes.contains(NOTHING))
+    });
+    Ok(found)
 }
 
 fn differences(own: &Settings, control_plane_nodes: &[Settings]) -> BTreeSet<ManifestDifference> {

@@ -21,7 +21,7 @@ use crate::{
     inheritance::KUBELET,
     observation::{Arguments, Kubelet, MachineKind},
     proxies,
-    settings::{API_SERVER, Settings},
+    settings::{API_SERVER, ByHand, Settings},
     spec::Packages,
     timers::TimerFlags,
 };
@@ -76,6 +76,9 @@ pub struct ClusterSettings {
     /// Arguments and files from the cluster file. An original configuration has those of the static pods already: `tune` stores them there.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub extra: Settings,
+    /// Arguments for files with secrets, from the manifests of a cluster that Quorate created.
+    #[serde(default, skip_serializing_if = "ByHand::is_empty")]
+    pub by_hand: ByHand,
 }
 
 /// The line in kube-proxy's configuration that selects its mode. A cluster with another mode keeps it.
@@ -194,7 +197,7 @@ impl ClusterSettings {
         for san in &self.sans {
             writeln!(out, "  - \"{san}\"").expect("a String takes everything");
         }
-        out.push_str(&self.extra.of(API_SERVER).lines("  "));
+        out.push_str(&self.by_hand.lines(self.extra.of(API_SERVER), "  "));
         for (key, pod) in [
             ("controllerManager", "kube-controller-manager"),
             ("scheduler", "kube-scheduler"),
@@ -358,6 +361,7 @@ mod tests {
         };
         ClusterSettings {
             timers: Default::default(),
+            by_hand: Default::default(),
             extra: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),

@@ -1,6 +1,7 @@
 //! Arguments and files that the cluster file gives to Kubernetes' components. [`SettingsSpec`] is what the file wants, [`Settings`] what a node has.
 //! None of it is secret: [`SettingsSpec::load`] and the parser refuse keys, tokens and passwords.
 
+mod by_hand;
 mod files;
 pub mod overlay;
 pub(crate) mod reserved;
@@ -17,6 +18,7 @@ use crate::{
     kubeadm_output::Manifest,
 };
 
+pub use by_hand::{ByHand, SECRET_FILES};
 pub(crate) use files::place;
 
 /// The only component with files.
@@ -173,16 +175,18 @@ impl Component {
         log.into_iter().chain(files).collect()
     }
 
-    /// Its lines in a ClusterConfiguration. The lists are JSON, which is also valid YAML.
+    /// Its lines in a ClusterConfiguration.
     pub(crate) fn lines(&self, indent: &str) -> String {
-        [
-            ("extraArgs", self.extra_args()),
-            ("extraVolumes", self.extra_volumes()),
-        ]
+        lines(self.extra_args(), self.extra_volumes(), indent)
+    }
+}
+
+/// The lists are JSON, which is also valid YAML.
+fn lines(arguments: Vec<Value>, volumes: Vec<Value>, indent: &str) -> String {
+    [("extraArgs", arguments), ("extraVolumes", volumes)]
         .into_iter()
         .filter(|(_, list)| !list.is_empty())
         .map(|(key, list)| format!("{indent}{key}: {}\n", Value::from(list)))
         .collect::<Vec<_>>()
         .concat()
-    }
 }

@@ -17,6 +17,7 @@ use seeing::{id, node, peer, seen};
 fn settings() -> ClusterSettings {
     ClusterSettings {
         timers: Default::default(),
+        by_hand: Default::default(),
         extra: Default::default(),
         cluster: "demo".parse().expect("a name"),
         kubernetes: "1.35.4".into(),

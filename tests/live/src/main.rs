@@ -247,9 +247,9 @@ const CASES: &[Case] = &[
     Case {
         name: "restore-encrypted",
         full: true,
-        budget_s: 360,
+        budget_s: 450,
         kubernetes: None,
-        about: "Secrets are encrypted at rest; all control-plane nodes are lost, and restored from one archive",
+        about: "Secrets are encrypted at rest; all control-plane nodes are lost and restored from one archive, then one is replaced",
         run: restore_encrypted::run,
     },
     Case {

@@ -1,4 +1,5 @@
 //! The owner encrypts Secrets at rest, as Kubernetes' documentation describes. Then all control-plane nodes are lost, and one archive restores them.
+//! At last a new node replaces one of them.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::{
 
 const NAME: &str = "live-encrypted";
 
-/// kubeadm mounts this folder into the API server.
-const CONFIGURATION: &str = "/etc/kubernetes/pki/encryption.yaml";
+const FOLDER: &str = "/etc/kubernetes/enc";
+const CONFIGURATION: &str = "/etc/kubernetes/enc/enc.yaml";
 
 const FLAG: &str = "encryption-provider-config";
 const WITHIN: Duration = Duration::from_secs(180);
@@ -48,27 +49,51 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "the Secret is encrypted in etcd",
         hosts.holds("cp-1", &stored),
     );
+    decrypt(stage, hosts, &NODES);
+    cluster.judge(stage, &NODES)?;
+
+    // The model knows neither a restored cluster nor the copied file.
+    stage.tell(NAME, Happened::ByHand);
+    let nodes = ["cp-1", "cp-2", "cp-4"];
+    cluster.want(stage, &nodes)?;
+    let replace = ["replace", "cp-3", "--with", "cp-4", "--yes", "-f", file];
+    let refused = said(&stage.quorate(&replace)?);
+    let is_named = refused.contains(&format!("file {CONFIGURATION}: missing"));
+    stage.check("a new node without the keys is refused", is_named);
+    if !is_named {
+        stage.say(&refused);
+    }
+    let text = hosts.run("cp-1", &format!("cat {CONFIGURATION}"))?;
+    let copy = format!("umask 077; mkdir -p {FOLDER}; printf %s '{text}' >{CONFIGURATION}");
+    hosts.run("cp-4", &copy)?;
+    stage.tell(NAME, Happened::ByHand);
+    stage.succeed(&replace)?;
+    decrypt(stage, hosts, &nodes);
+    backups::no_secret_outside(stage, hosts, &nodes, &key)
+}
+
+fn decrypt(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
     let read = format!(
         "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes get secret saved"
     );
-    for node in NODES {
-        let what = format!("the API server of {node} decrypts it");
+    for node in nodes {
+        let what = format!("the API server of {node} decrypts the Secret");
         stage.check(&what, hosts.holds(node, &read));
     }
-    cluster.judge(stage, &NODES)?;
-    backups::no_secret_outside(stage, hosts, &NODES, &key)
 }
 
-/// Gives all API servers a key, and stores the flag in kubeadm's configuration. Returns the key.
+/// Gives all API servers a key, and returns it.
 fn encrypt(stage: &mut Stage, hosts: &Bare) -> Result<String> {
     let key = hosts.run("cp-1", "head -c 32 /dev/urandom | base64")?;
     let key = key.trim();
     for node in NODES {
         hosts.run(node, &format!(
-            "umask 077; cd /etc/kubernetes
+            "umask 077; mkdir {FOLDER}; cd /etc/kubernetes
              printf '%s\\n' 'apiVersion: apiserver.config.k8s.io/v1' 'kind: EncryptionConfiguration' \
                'resources: [{{ resources: [secrets], providers: [{{ aescbc: {{ keys: [{{ name: one, secret: {key} }}] }} }}, {{ identity: {{}} }}] }}]' >{CONFIGURATION}
-             sed 's|^    - kube-apiserver$|&\\n    - --{FLAG}={CONFIGURATION}|' manifests/kube-apiserver.yaml >edited
+             sed -e 's|^    - kube-apiserver$|&\\n    - --{FLAG}={CONFIGURATION}|' \
+               -e 's|^    volumeMounts:$|&\\n    - {{ name: enc, mountPath: {FOLDER}, readOnly: true }}|' \
+               -e 's|^  volumes:$|&\\n  - {{ name: enc, hostPath: {{ path: {FOLDER}, type: DirectoryOrCreate }} }}|' manifests/kube-apiserver.yaml >edited
              mv edited manifests/kube-apiserver.yaml"
         ))?;
     }
@@ -78,15 +103,5 @@ fn encrypt(stage: &mut Stage, hosts: &Bare) -> Result<String> {
     stage.wait("all API servers encrypt Secrets", WITHIN, |_| {
         NODES.iter().all(|node| hosts.holds(node, &runs))
     });
-    let store = format!(
-        "cd /root; {KUBECTL} -n kube-system get configmap kubeadm-config -o jsonpath={{.data.ClusterConfiguration}} >kubeadm.yaml
-         sed -n '/^apiServer:/,/^apiVersion/p' kubeadm.yaml | grep -q '^  extraArgs:' || sed -i 's/^apiServer:.*/apiServer:\\n  extraArgs:/' kubeadm.yaml
-         sed -i '/^apiServer:/,/^apiVersion/ s|^  extraArgs:|&\\n  - {{ name: {FLAG}, value: {CONFIGURATION} }}|' kubeadm.yaml
-         {KUBECTL} -n kube-system create configmap kubeadm-config --from-file=ClusterConfiguration=kubeadm.yaml --dry-run=client -o yaml | {KUBECTL} replace -f -"
-    );
-    stage.wait("the endpoint serves", WITHIN, |_| {
-        hosts.holds("cp-1", &format!("{KUBECTL} get --raw /readyz"))
-    });
-    hosts.run("cp-1", &store)?;
     Ok(key.to_owned())
 }

@@ -103,6 +103,7 @@ fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
     })?;
     let settings = ClusterSettings {
         timers: Default::default(),
+        by_hand: Default::default(),
         extra: Default::default(),
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),

@@ -13,6 +13,7 @@ use quorate_plan::{
     dry_run::FILES,
     observation::{Manifest, ManifestFault},
     proxies, secrets,
+    settings::SECRET_FILES,
 };
 use serde::Deserialize;
 use zeroize::Zeroizing;
@@ -222,7 +223,9 @@ fn named_file(flag: &str, mounts: &[(String, String)]) -> Option<String> {
         Some((inside.len(), format!("{outside}{}", below(inside)?)))
     });
     let (_, path) = found.max()?;
-    (!ISSUED.iter().any(|issued| path.starts_with(issued))).then_some(path)
+    // Owners often put these among the certificates, which are mounted already.
+    let is_owners = SECRET_FILES.contains(&name.trim_start_matches("--"));
+    (is_owners || !ISSUED.iter().any(|issued| path.starts_with(issued))).then_some(path)
 }
 
 /// Parses a manifest. `path` is only used in messages. The digests of referenced files are not set yet.
@@ -606,5 +609,16 @@ spec:
         assert!(known(&pods, &["kube-apiserver"]).get().is_ok());
         assert!(known(&pods, &FILES).get().is_err());
         assert!(manifests(&machine.paths).is_err());
+    }
+
+    #[test]
+    fn keys_for_secrets_among_the_certificates_are_compared() {
+        let mounts = [("/etc/kubernetes/pki".into(), "/etc/kubernetes/pki".into())];
+        let named = |name: &str| named_file(&format!("--{name}=/etc/kubernetes/pki/a"), &mounts);
+        assert_eq!(named("tls-cert-file"), None);
+        assert_eq!(
+            named("encryption-provider-config").unwrap(),
+            "/etc/kubernetes/pki/a"
+        );
     }
 }

@@ -548,6 +548,7 @@ impl<'a> Convergence<'a> {
                 let worker = HostState::Worker(state::Worker {
                     settings: ClusterSettings {
                         extra: self.settings.extra.of_workers(),
+                        by_hand: Default::default(),
                         ..self.settings.clone()
                     },
                     node: self.peer(node),

@@ -13,6 +13,7 @@ use crate::{
     observation::{Bootstrap, HostFacts, MachineKind, VolumeContent},
     quorum::Quorum,
     seen::{Missing, Seen},
+    settings::{API_SERVER, ByHand},
     spec::{BringUp, Role},
 };
 
@@ -133,7 +134,9 @@ pub(super) fn settings(
     for name in wanted.0.keys() {
         extra.copy(name, wanted);
     }
+    let mut by_hand = None;
     if let Goal::Restore { backup, .. } = &intent.goal {
+        by_hand = ByHand::of(&backup.manifests, backup.settings.of(API_SERVER));
         timers.inherit(&backup.manifests);
         extra.inherit(&backup.manifests, &backup.settings);
     } else {
@@ -149,12 +152,17 @@ pub(super) fn settings(
             timers.inherit(manifests);
             if let Ok(own) = facts.maintenance.get() {
                 extra.inherit(manifests, &own.settings);
+                // While the owner edits one node after the other, a node with the arguments counts: it may have encrypted Secrets.
+                let added = ByHand::of(manifests, own.settings.of(API_SERVER));
+                by_hand = added.filter(|added| !added.is_empty()).or(by_hand);
             }
         }
     }
     ClusterSettings {
         timers,
         extra,
+        // An original configuration has to name them itself.
+        by_hand: by_hand.filter(|_| adopted.is_none()).unwrap_or_default(),
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),
         endpoint: spec.endpoint.clone(),

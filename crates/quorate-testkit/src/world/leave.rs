@@ -95,13 +95,19 @@ pub(super) fn control_plane_manifests(
             } else {
                 Vec::new()
             };
-            let manifest = Manifest {
+            let mut manifest = Manifest {
                 image: image(settings, name),
                 flags: with_settings(settings, name, flags),
                 mounts: BTreeSet::new(),
                 files: BTreeMap::new(),
                 proxies: settings.proxies(peer),
             };
+            if name == "kube-apiserver" {
+                let arguments = settings.by_hand.arguments.iter();
+                let flags = arguments.map(|(name, value)| format!("--{name}={value}"));
+                manifest.flags.extend(flags);
+                manifest.mounts.clone_from(&settings.by_hand.mounts);
+            }
             (name.to_owned(), manifest)
         })
         .collect()

@@ -271,6 +271,24 @@ async fn several_nodes_need_the_original_host_for_a_backup_from_before_a_convers
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_node_inherits_encryption_at_rest_from_the_backup() {
+    const FLAG: &str = "--encryption-provider-config=/etc/kubernetes/enc/keys.yaml";
+    let cluster = Cluster::default();
+    let (mut world, mut backup) = backed_up(cluster).await;
+    let saved = backup.manifests.get_mut("kube-apiserver").unwrap();
+    saved.flags.push(FLAG.to_owned());
+    saved.mounts.insert("/etc/kubernetes/enc".to_owned());
+    for name in ["cp-1", "cp-2", "cp-3"] {
+        world.lose_disk(&node(name));
+    }
+    let (intent, _) = restoring(&world, cluster.intent(), &backup);
+    let shared = Shared::new(world);
+    completes(&shared, &intent, "with encryption").await;
+    let manifests = shared.world().machine(&node("cp-3")).disk.manifests.clone();
+    assert!(manifests["kube-apiserver"].flags.contains(&FLAG.to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_node_needs_the_flags_of_the_backup() {
     let cluster = Cluster::default();
     let (mut world, mut backup) = backed_up(cluster).await;
