@@ -129,7 +129,8 @@ pub(crate) fn apiserver_address(manifests: &BTreeMap<String, Manifest>) -> Optio
     Some(SocketAddr::new(address, port))
 }
 
-fn needed(path: PathBuf) -> Result<Vec<u8>, FileError> {
+/// The content of a file that has to exist.
+pub(crate) fn needed(path: PathBuf) -> Result<Vec<u8>, FileError> {
     durable::read(&path)?
         .ok_or_else(|| FileError::new("read", &path)(std::io::ErrorKind::NotFound.into()))
 }

@@ -10,6 +10,9 @@ use crate::spec::Role;
 /// The port of a load balancer on a control-plane node. kube-apiserver uses its own port on every address of the host.
 pub const BALANCER_ON_CONTROL_PLANE: u16 = 7443;
 
+/// The port on which a control-plane node receives the copy of a scheduled backup. It has no row of its own, because the cluster works without it.
+pub const BACKUP_COPY: u16 = 2382;
+
 /// A group of machines or clients at one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Party {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterName, NodeName, s3_url::S3Url};
 
-/// How each control-plane node takes and keeps its own backups.
+/// How the control-plane nodes take and keep backups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSchedule {
@@ -83,7 +83,7 @@ impl ScheduledBackups {
 
     /// Why these backups cannot be relied on, by the host's clock.
     pub fn fault(&self, clock_ms: u64) -> Option<String> {
-        // The timer's delay or the wait for the turn, and the time of the backup itself.
+        // The wait for the turn, and the time of the backup itself.
         const GRACE_HOURS: u64 = 2;
         if let Some(failure) = &self.failure {
             return Some(format!("the last backup failed ({failure})"));

@@ -1,6 +1,6 @@
-//! Checks of backups for the cases in [`crate::restore`]: the timer, turns, kills, full disks, stock tools, and secrets outside archives.
+//! Checks of backups for the cases in [`crate::restore`]: the timer, kills, full disks, stock tools, and secrets outside archives.
 
-use std::{fs, io::Read as _, path::Path, process::Command, thread, time::Duration};
+use std::{fs, io::Read as _, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result};
 use flate2::read::MultiGzDecoder;
@@ -15,7 +15,8 @@ use crate::{
 /// The operator's key, relative to the directory of a case.
 pub const IDENTITY: &str = "state/quorate/backup-identity.txt";
 
-const SERVICE: &str = "quorate-backup.service";
+/// The service that takes a scheduled backup.
+pub const SERVICE: &str = "quorate-backup.service";
 
 /// The timer starts a backup by itself, and promtool accepts its metrics and the alert rules.
 pub fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
@@ -43,48 +44,6 @@ pub fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
         output.status.success(),
     );
     stage.say(&String::from_utf8_lossy(&output.stderr));
-    Ok(())
-}
-
-/// Sets a schedule, and starts the service on all nodes at once. Each takes a backup, and their turns do not overlap.
-pub fn take_turns(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> Result<()> {
-    // journald dates a line when it reads it, which may be late on a busy machine. A backup takes longer than this.
-    const LAG_S: f64 = 0.3;
-    stage.succeed(&["backup", "schedule", "--yes", "-f", file])?;
-    // Local hosts share one clock.
-    let start = format!(
-        "since=$(date +%s.%6N); result=0; systemctl start {SERVICE} || result=$?
-         journalctl --sync; journalctl --no-pager -o short-unix -u {SERVICE} --since @$since; echo \"exit $result\""
-    );
-    let logs: Vec<Result<String>> = thread::scope(|scope| {
-        let started: Vec<_> = nodes
-            .iter()
-            .map(|node| scope.spawn(|| hosts.run(node, &start)))
-            .collect();
-        let ended = started.into_iter().map(|thread| thread.join());
-        ended.map(|log| log.expect("it does not panic")).collect()
-    });
-    let (mut turns, mut waited) = (Vec::new(), 0);
-    for (node, log) in nodes.iter().zip(logs) {
-        let log = log?;
-        stage.say(&log);
-        let time = |text: &str| -> Option<f64> {
-            let line = log.lines().find(|line| line.contains(text))?;
-            line.split(' ').next()?.parse().ok()
-        };
-        stage.check(
-            &format!("{node} has saved a backup"),
-            log.ends_with("exit 0\n") && log.contains("saved /var/lib/quorate/backups/"),
-        );
-        turns.extend(time("this node has the turn").zip(time("releasing the turn")));
-        waited += usize::from(log.contains("waiting for the backup of"));
-    }
-    turns.sort_by(|one, other| one.0.total_cmp(&other.0));
-    stage.check(
-        &format!("each node had the turn, one after the other (seen {turns:?})"),
-        turns.len() == nodes.len() && turns.windows(2).all(|two| two[0].1 <= two[1].0 + LAG_S),
-    );
-    stage.check("a node has waited for another one", waited > 0);
     Ok(())
 }
 

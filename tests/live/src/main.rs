@@ -10,6 +10,7 @@ mod ansible_convert;
 mod ansible_day2;
 mod ansible_packages;
 mod apt_repository;
+mod backup_copies;
 mod backups;
 mod bad_hosts;
 mod bare;
@@ -225,7 +226,7 @@ const CASES: &[Case] = &[
         full: false,
         budget_s: 270,
         kubernetes: None,
-        about: "a backup under load, its restore, a recovery after two of three control-plane nodes are lost, and scheduled backups in turn",
+        about: "a backup under load, its restore, a recovery after two of three control-plane nodes are lost, and a scheduled backup with its copies",
         run: restore::run,
     },
     Case {

@@ -12,10 +12,10 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::{
-    backups,
+    backup_copies, backups,
     bare::Bare,
     bring_up::nothing_to_do,
-    judge::Api,
+    judge::{Api, ETCDCTL},
     pages::{self, Reading},
     restore::{NODES, populate, restored, write},
     stage::{Stage, said},
@@ -153,6 +153,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
     upload_to(PLACE)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
+    backup_copies::uploaded(stage, &hosts, file, &NODES)?;
     moto.stop_checking()?;
     let places = stored_on(stage, &["--local", "--s3", PLACE, "-f", file])?;
     stage.check(
@@ -191,12 +192,35 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let newer = write(stage, "newer")?;
     stage.succeed(&["restore", &backup, "--yes", "-f", file])?;
     restored(stage, &token, newer, 2)?;
+    etcd_commands(stage, &hosts, file)?;
+    backups::interrupted(stage, &hosts, file)?;
+    backups::without_quorum(stage, &hosts)
+}
+
+/// `quorate etcd`, except for `defrag` under load.
+fn etcd_commands(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let etcd = stage.json(&["etcd", "status", "-o", "json", "-f", file])?;
     let members = etcd["members"].as_array().into_iter().flatten();
     let healthy = members.filter(|member| member["healthy"] == true).count();
     stage.check_eq("`etcd status` shows healthy members", &healthy, &3);
-    backups::interrupted(stage, &hosts, file)?;
-    backups::without_quorum(stage, &hosts)
+    stage.succeed(&["etcd", "alarms", "-f", file])?;
+
+    let revision = write(stage, "before-compacting")?;
+    let saved = stage.json(&["etcd", "snapshot", "-o", "json", "-f", file])?;
+    stage.check(
+        "`etcd snapshot` has the last write",
+        saved["backup"]["revision"].as_u64() >= Some(revision),
+    );
+    let read = format!("{ETCDCTL} get any --rev {} 2>&1 || true", revision - 1);
+    let is_compacted = || anyhow::Ok(hosts.run("cp-1", &read)?.contains("has been compacted"));
+    let before = is_compacted()?;
+    stage.succeed(&["etcd", "compact", "--yes", "-f", file])?;
+    stage.check_eq(
+        "`etcd compact` discards the history",
+        &(before, is_compacted()?),
+        &(false, true),
+    );
+    Ok(())
 }
 
 /// The places of the backups that `quorate backup list` shows, sorted.

@@ -7,7 +7,7 @@ use quorate_testkit::conform::Happened;
 use serde_json::json;
 
 use crate::{
-    backups,
+    backup_copies, backups,
     bring_up::nothing_to_do,
     continuity::{self, Continuity, History, TOO_OLD},
     control_plane_nodes::ControlPlaneNodes,
@@ -76,7 +76,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     cluster.judge(stage, &nodes)?;
     // The model does not know a restored cluster.
     stage.tell("live-restore", Happened::ByHand);
-    backups::take_turns(stage, hosts, file, &nodes)?;
+    backup_copies::copied(stage, hosts, file, &nodes)?;
     backups::no_secret_outside(stage, hosts, &nodes, CANARY)
 }
 
@@ -122,6 +122,7 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     backups::open_with_stock_tools(stage, &first)?;
     backups::without_ctr(stage, hosts, file)?;
     backups::monitored(stage, file)?;
+    backup_copies::in_turns(stage, hosts, &NODES)?;
     backups::full_disks(stage, hosts, file)?;
 
     // This one contains the schedule.

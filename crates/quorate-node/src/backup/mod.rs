@@ -1,10 +1,12 @@
 //! Backups on a control-plane node. [`take`] makes a verified one, [`transfer`] exchanges archives with the operator's machine, and [`scheduled`]
-//! keeps them on the node, one node at a time ([`turn`]). [`trial`] tests a stored one. None of this changes Kubernetes' objects or etcd's members, so it
-//! needs no operation lock.
+//! keeps them on the node, one node at a time ([`turn`]), and sends them to the others ([`copy`]). [`trial`] tests a stored one. None of this changes
+//! Kubernetes' objects or etcd's members, so it needs no operation lock.
 
+mod copy;
 mod describe;
 pub(crate) mod files;
 pub(crate) mod metrics;
+mod partial;
 pub(crate) mod programs;
 mod running;
 pub(crate) mod scheduled;

@@ -1,21 +1,26 @@
 //! The backup that a systemd timer starts. Start at [`run_scheduled`].
 
-use std::{fs::File, io::BufWriter, time::Duration};
+use std::{io::ErrorKind, time::Duration};
 
+use futures_util::future::join_all;
 use quorate_backup::{
     Hashed,
     bucket::Bucket,
     store::{Record, Store},
 };
+use quorate_etcd::Client;
 use quorate_plan::{
     ClusterName,
     observation::HostMark,
+    ports::BACKUP_COPY,
+    s3_url::S3Url,
     schedule::{BackupSchedule, ScheduledBackups},
 };
 
 use super::{
+    copy::{self, Channel, CopyError, Offer, Received, Receiver},
+    partial::Partial,
     programs::wait_for_quorum,
-    snapshot::{Reserving, has_room_for},
     take::{Origin, QUORUM_WITHIN, Taken, WORK_FOLDER, WorkFolder},
     turn::{self, Turn},
 };
@@ -35,7 +40,8 @@ pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {
     }
 }
 
-/// Takes a backup in this node's turn, keeps it, deletes expired ones, uploads it, and records the result for `quorate status`.
+/// Takes a backup in this node's turn, unless the node that has the turn sends a copy first. Then it deletes expired backups, uploads the new one, and
+/// records the result for `quorate status`.
 ///
 /// # Errors
 /// If the backup failed, or was taken without a quorum.
@@ -109,19 +115,76 @@ fn schedule(paths: &Paths) -> Result<(HostMark, Box<ScheduledBackups>), ActionEr
 }
 
 async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
-    let (mark, _) = schedule(paths)?;
+    let (mark, own) = schedule(paths)?;
+    let store = store(paths, &mark.cluster);
     let etcd = clients::etcd(paths, clients::LOCAL_ETCD)?;
-    // A backup that was missed runs at boot, when etcd may not serve yet.
-    let _checked_again_below = wait_for_quorum(&etcd, Duration::from_secs(300)).await;
-    let turn = Turn::take(&etcd, &mark.node, turn::LIMITS, say).await;
-    if let Err(why) = &turn {
-        say(&format!(
-            "continuing without the turn: {}",
-            shown::chain(why)
-        ));
+    let turn = async {
+        // A backup that was missed runs at boot, when etcd may not serve yet.
+        let _checked_again_later = wait_for_quorum(&etcd, Duration::from_secs(300)).await;
+        Turn::take(&etcd, &mark.node, turn::LIMITS, say).await
+    };
+    let turn = tokio::select! {
+        biased;
+        received = Box::pin(wait_for_copy(paths, &store, &own.schedule, say)) => Err(received),
+        turn = Box::pin(turn) => Ok(turn),
+    };
+    match turn {
+        Ok(turn) => {
+            let turn = turn.inspect_err(|why| {
+                let why = shown::chain(why);
+                say(&format!("continuing without the turn: {why}"));
+            });
+            Box::pin(take_and_share(paths, &etcd, turn.ok(), say)).await
+        }
+        Err(mut received) => {
+            let summary = &received.record.summary;
+            let (from, path) = (&summary.node, store.path(summary));
+            say(&format!("received {} from {from}", path.display()));
+            let (_, own) = schedule(paths)?;
+            prune(&store, &own.schedule)?;
+            match &own.schedule.s3 {
+                Some(url) if !received.is_uploaded().await => {
+                    Box::pin(upload(url, &store, &received.record, say)).await
+                }
+                Some(_) | None => Ok(()),
+            }
+        }
     }
+}
+
+/// Waits for a copy from the node that has the turn. If none can arrive, it waits forever, so that this node takes its own backup.
+async fn wait_for_copy(
+    paths: &Paths,
+    store: &Store,
+    schedule: &BackupSchedule,
+    say: &dyn Fn(&str),
+) -> Received {
+    let receive = async {
+        let (channel, listener) = (Channel::new(paths)?, copy::listen(BACKUP_COPY).await?);
+        let received = channel.receive(&listener, store, &schedule.recipients, say);
+        Ok::<_, CopyError>(received.await?)
+    };
+    match receive.await {
+        Ok(received) => received,
+        Err(error) => {
+            let why = shown::chain(&error);
+            say(&format!(
+                "cannot receive a copy on port {BACKUP_COPY}: {why}"
+            ));
+            std::future::pending().await
+        }
+    }
+}
+
+/// Takes a backup, sends it to the nodes that wait, releases the turn, and uploads the backup.
+async fn take_and_share(
+    paths: &Paths,
+    etcd: &Client,
+    turn: Option<Turn>,
+    say: &dyn Fn(&str),
+) -> Result<(), ActionError> {
     let in_turn = async {
-        let origin = match wait_for_quorum(&etcd, QUORUM_WITHIN).await {
+        let origin = match wait_for_quorum(etcd, QUORUM_WITHIN).await {
             Ok(()) => Origin::Member,
             Err(_) => Origin::IsolatedMember,
         };
@@ -140,28 +203,83 @@ async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
                 return Err(no_quorum(revision));
             }
         }
-        let saved = Box::pin(keep(paths, &mark, &own.schedule, origin, say)).await?;
-        Ok((saved, own.schedule.s3, origin))
+        let store = store(paths, &mark.cluster);
+        let offer = Offer {
+            record: Box::pin(take(paths, &mark, &own.schedule, origin, say)).await?,
+            recipients: own.schedule.recipients.clone(),
+        };
+        let mut receivers = Vec::new();
+        if origin == Origin::Member {
+            match Box::pin(send_copies(paths, etcd, &store, &offer, say)).await {
+                Ok(stored) => receivers = stored,
+                Err(error) => say(&format!("no copies: {}", shown::chain(&error))),
+            }
+        }
+        Ok((store, offer.record, own.schedule, origin, receivers))
     };
-    let kept = in_turn.await;
+    let taken = in_turn.await;
     // A slow bucket must not hold up the other nodes.
-    if let Ok(turn) = turn {
+    if let Some(turn) = turn {
         turn.release(say).await;
     }
-    let (saved, s3, origin) = kept?;
-    if let Some(url) = &s3 {
-        let upload = async {
-            let bucket = Bucket::open(url, &mark.cluster).await?;
-            let archive = store(paths, &mark.cluster).path(&saved.summary);
-            bucket.upload(&archive, &saved, &mut drop).await
-        };
-        Box::pin(upload).await.map_err(ActionError::Upload)?;
-        say(&format!("uploaded it to {url}"));
+    let (store, record, schedule, origin, receivers) = taken?;
+    prune(&store, &schedule)?;
+    if let Some(url) = &schedule.s3 {
+        Box::pin(upload(url, &store, &record, say)).await?;
+        join_all(receivers.into_iter().map(Receiver::confirm_upload)).await;
     }
     match origin {
-        Origin::IsolatedMember => Err(no_quorum(saved.summary.revision)),
+        Origin::IsolatedMember => Err(no_quorum(record.summary.revision)),
         Origin::Member | Origin::DataDirectory => Ok(()),
     }
+}
+
+/// Sends a backup to all other members, and returns those that have stored it. A node without a copy is no failure of this one: it takes its own
+/// backup, or `quorate status` reports it.
+async fn send_copies(
+    paths: &Paths,
+    etcd: &Client,
+    store: &Store,
+    offer: &Offer,
+    say: &dyn Fn(&str),
+) -> Result<Vec<Receiver>, CopyError> {
+    let channel = &Channel::new(paths)?;
+    let own = etcd.status(QUORUM_WITHIN).await;
+    let own = own.map_err(ActionError::etcd("its status"))?.member_id;
+    let members = etcd.members(false, QUORUM_WITHIN).await;
+    let members = members.map_err(ActionError::etcd("its members"))?;
+    let others = members.iter().filter(|member| member.id != own);
+    let sent = others.map(|member| async move {
+        let url: http::Uri = member.peer_urls.first()?.parse().ok()?;
+        let host = url.host()?.trim_matches(['[', ']']);
+        let sent = channel.send((host, BACKUP_COPY), store, offer).await;
+        let name = shown::line(&member.name);
+        say(&match &sent {
+            Ok(_) => format!("copied it to {name}"),
+            Err(CopyError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                format!("no copy for {name}: it does not wait for one")
+            }
+            Err(error) => format!("no copy for {name}: {}", shown::chain(error)),
+        });
+        sent.ok()
+    });
+    Ok(join_all(sent).await.into_iter().flatten().collect())
+}
+
+async fn upload(
+    url: &S3Url,
+    store: &Store,
+    record: &Record,
+    say: &dyn Fn(&str),
+) -> Result<(), ActionError> {
+    let upload = async {
+        let bucket = Bucket::open(url, &store.cluster).await?;
+        let archive = store.path(&record.summary);
+        bucket.upload(&archive, record, &mut drop).await
+    };
+    upload.await.map_err(ActionError::Upload)?;
+    say(&format!("uploaded it to {url}"));
+    Ok(())
 }
 
 /// The other members may have continued without this one, so its backup does not count as a success.
@@ -173,8 +291,8 @@ fn no_quorum(revision: u64) -> ActionError {
     )
 }
 
-/// Takes a backup, stores it on this node, and deletes expired ones.
-async fn keep(
+/// Takes a backup, and stores it on this node.
+async fn take(
     paths: &Paths,
     mark: &HostMark,
     schedule: &BackupSchedule,
@@ -183,38 +301,27 @@ async fn keep(
 ) -> Result<Record, ActionError> {
     let taken = Taken::new(paths, &mark.cluster, &mark.node, origin, say).await?;
     let store = store(paths, &mark.cluster);
-    let failed = |doing| FileError::new(doing, &store.folder);
-    durable::private_folder(&store.folder)?;
     let summary = taken.description.summary.clone();
-    let partial = store.folder.join(".partial");
-    durable::write(&partial, &[], 0o600)?;
-    let write = || -> Result<Record, ActionError> {
-        has_room_for(&store.folder, summary.snapshot_bytes)?;
-        let mut file = BufWriter::new(File::create(&partial).map_err(failed("write to"))?);
-        let to = Hashed::new(Reserving::new(&mut file, &store.folder));
-        let (bytes, sha256) = taken.write(&schedule.recipients, to)?.sum();
-        let file = file.into_inner().map_err(Into::into);
-        file.and_then(|file| file.sync_all())
-            .map_err(failed("write to"))?;
-        let record = Record {
-            summary,
-            bytes,
-            sha256,
-        };
-        if !record.matches(&partial).map_err(failed("read"))? {
-            return Err(FileError::senseless(&partial, "it differs from what was written").into());
-        }
-        store.add(&partial, &record).map_err(failed("write to"))?;
-        say(&format!("saved {}", store.path(&record.summary).display()));
-        Ok(record)
+    let mut partial = Partial::create(&store, summary.snapshot_bytes)?;
+    let to = Hashed::new(partial.writer());
+    let (bytes, sha256) = taken.write(&schedule.recipients, to)?.sum();
+    let record = Record {
+        summary,
+        bytes,
+        sha256,
     };
-    let written = write();
-    durable::remove(&partial)?;
-    let saved = written?;
+    partial.add(&record)?;
+    say(&format!("saved {}", store.path(&record.summary).display()));
+    Ok(record)
+}
+
+/// Deletes the expired backups.
+fn prune(store: &Store, schedule: &BackupSchedule) -> Result<(), FileError> {
+    let failed = |doing| FileError::new(doing, &store.folder);
     for record in store.expired(schedule.keep).map_err(failed("read"))? {
         store
             .delete(&record)
             .map_err(failed("delete a backup in"))?;
     }
-    Ok(saved)
+    Ok(())
 }

@@ -7,7 +7,10 @@ use crate::{
     command::Command,
     durable,
     error::ActionError,
-    facts::backups::{FAILURE, SCHEDULE, TIMER},
+    facts::{
+        self,
+        backups::{FAILURE, SCHEDULE, TIMER},
+    },
 };
 
 const SERVICE: &str = "quorate-backup.service";
@@ -30,9 +33,15 @@ impl Act for state::BackupsScheduled {
             24 => "00".to_owned(),
             every => format!("00/{every}"),
         };
-        // Each host has its own fixed delay, so that the backups are spread out and rarely wait for their turn.
+        // The timers of a cluster fire together, so that one node takes the backup while the others wait for its copy. Clusters differ in the minute.
+        let cluster = facts::mark(paths)?.map(|mark| mark.cluster.to_string());
+        let minute = cluster
+            .unwrap_or_default()
+            .bytes()
+            .fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 59)
+            + 1;
         let timer = format!(
-            "{head}\n[Timer]\nOnCalendar=*-*-* {hours}:00:00 UTC\nRandomizedDelaySec=50min\nFixedRandomDelay=true\nPersistent=true\n\n\
+            "{head}\n[Timer]\nOnCalendar=*-*-* {hours}:{minute:02}:00 UTC\nAccuracySec=10ms\nPersistent=true\n\n\
              [Install]\nWantedBy=timers.target\n"
         );
         durable::write_if_different(&paths.unit(SERVICE), service.as_bytes(), 0o644)?;

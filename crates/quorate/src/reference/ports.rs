@@ -29,7 +29,7 @@ pub fn reference() -> String {
     }
     out.push_str(
         "\nThe rows from all nodes to all nodes overlap with narrower rows. For a minimal firewall, use the narrower rows: they list the ports that \
-         the cluster itself requires.\n\n\
+         the cluster itself requires. Control-plane nodes also [copy scheduled backups](backup.md#copies) to each other's port 2382/tcp, if it is open.\n\n\
          A host firewall must also allow the pod network wherever this table lists all nodes, because pods connect to their own node from their pod \
          address. It must forward packets from and to the pod network as well.\n\n\
          Local hosts have the same rules between each other, so tests with them include these rules.\n\n\

@@ -134,29 +134,28 @@ pub(super) async fn fetch(
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
-    let found = stored::on_nodes(&intent, &seen, console)
-        .into_iter()
-        .filter(|(_, summary)| {
-            arguments
-                .name
-                .as_ref()
-                .is_none_or(|name| *name == store::name(summary))
-        })
+    let all = stored::on_nodes(&intent, &seen, console);
+    let name = arguments.name.as_ref();
+    let found = all
+        .iter()
+        .filter(|(_, summary)| name.is_none_or(|name| *name == store::name(summary)))
         .max_by_key(|(_, summary)| summary.created_s);
-    let (node, summary) = found.ok_or_else(|| {
+    let &(node, summary) = found.ok_or_else(|| {
         Failure::usage("no control-plane node has such a backup")
             .hint("`quorate backup list` shows the backups")
     })?;
-    let record = get(
-        &world.hosts,
-        node,
-        BackupSource::Scheduled(summary.clone()),
-        &store,
-        console,
-        reach,
-    )
-    .await?;
-    print(&record, &store, arguments.output.output, console)
+    let source = || BackupSource::Scheduled(summary.clone());
+    let mut result = get(&world.hosts, node, source(), &store, console, reach).await;
+    for &(other, _) in all.iter().filter(|one| one.0 != node && one.1 == summary) {
+        match &result {
+            Err(failure) if failure.exit != Exit::Interrupted => {
+                console.warn(format!("{}: trying the copy on {other}", failure.message));
+            }
+            Ok(_) | Err(_) => break,
+        }
+        result = get(&world.hosts, other, source(), &store, console, reach).await;
+    }
+    print(&result?, &store, arguments.output.output, console)
 }
 
 /// Gets a backup from a node, and shows its progress.
