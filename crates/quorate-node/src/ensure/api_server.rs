@@ -1,5 +1,5 @@
 //! Takes this host's API server out of service without failing a request of its HTTP/2 clients. Start at [`stop`]; `docs/design/upgrade.md` has the
-//! reasons.
+//! reasons. [`hold_etcd_requests`] only pauses its requests to etcd.
 //!
 //! An API server that stops does two things at the same time: it begins to answer 503, and it sends GOAWAY. A request that it reads between the two
 //! fails. One that it has not read before the GOAWAY does not: the client sends it to another API server. So requests are held back meanwhile.
@@ -22,6 +22,9 @@ use crate::{clients, command::Command, containers, error::ActionError, shown, ut
 /// The nftables table that holds requests back.
 const TABLE: &str = "inet quorate_api_stop";
 
+/// Drops the segments that end a write.
+const DROP_WRITES: &str = "tcp flags & psh == psh drop";
+
 /// How long requests are held back. The GOAWAY is encrypted, so it cannot be awaited; clients that have received it no longer wait. TCP repeats a
 /// held PING of Quorate's load balancer after 1.4 s, well before that takes the API server for frozen.
 const HOLD: Duration = Duration::from_secs(1);
@@ -31,6 +34,9 @@ const HOLD_LEAD: Duration = Duration::from_millis(200);
 
 /// The rules expire by themselves after this many seconds, in case this process is killed.
 const RULES_LAST_S: u64 = 3;
+
+/// The same for requests to etcd. Rules expire at a full second, so they last between one and two.
+const ETCD_RULES_LAST_S: u64 = 2;
 
 /// Time for running requests to end. By default an API server also waits for its watches, which never end, and does not show when only they are left.
 const REQUESTS_END_WITHIN: Duration = Duration::from_secs(5);
@@ -120,6 +126,29 @@ pub(super) async fn end(work: &Work<'_>) -> Result<(), ActionError> {
     Ok(())
 }
 
+/// Whether the API server uses only this host's etcd member, at the address that [`hold_etcd_requests`] holds.
+pub(super) fn uses_local_etcd(work: &Work<'_>) -> bool {
+    let host = work.seen.host(work.node).ok();
+    let manifests = host.and_then(|facts| facts.manifests.get().ok());
+    manifests.and_then(|manifests| clients::flag_of(manifests, API_SERVER, "etcd-servers"))
+        == Some(clients::LOCAL_ETCD)
+}
+
+/// Holds back all requests to [`clients::LOCAL_ETCD`] until `action` ends or the rule expires. TCP then repeats them. `action` runs even if they
+/// cannot be held back.
+pub(super) async fn hold_etcd_requests<T>(work: &Work<'_>, action: impl Future<Output = T>) -> T {
+    let held = nft(work, &hold_etcd(utc::now())).await;
+    let result = action.await;
+    match held {
+        // The rule expires anyway.
+        Ok(()) => _ = nft(work, &format!("delete table {TABLE}")).await,
+        Err(error) => work.progress.say(format!(
+            "some writes may have failed, because nft cannot hold them back: {error}"
+        )),
+    }
+    result
+}
+
 /// The running container of the static pod. Other clusters' API servers may run as pods on this node.
 async fn container(work: &Work<'_>) -> Result<Option<String>, ActionError> {
     let created = containers::created(work.tools, API_SERVER, work.node).await?;
@@ -147,20 +176,32 @@ async fn nft(work: &Work<'_>, commands: &str) -> Result<(), String> {
 fn hold(address: SocketAddr, binds_one_address: bool, now_s: u64) -> String {
     let (ip, port) = (address.ip(), address.port());
     let family = if ip.is_ipv4() { "ip" } else { "ip6" };
-    let (from, until) = (now_s.saturating_sub(1), now_s + RULES_LAST_S);
-    let mut rule = format!("add rule {TABLE} input {family} daddr {ip} tcp dport {port}");
+    let mut packets = format!("{family} daddr {ip} tcp dport {port}");
     if binds_one_address {
-        rule += &format!(" {family} saddr != {ip}");
+        packets += &format!(" {family} saddr != {ip}");
     }
-    rule += &format!(" meta time >= {from} meta time < {until}");
-    [
+    let rules = ["tcp flags & syn == syn reject with tcp reset", DROP_WRITES];
+    expiring(&packets, &rules, now_s, RULES_LAST_S)
+}
+
+/// The rule that holds requests to etcd's loopback address back from `now_s` on. It matches no traffic between members.
+fn hold_etcd(now_s: u64) -> String {
+    let packets = "ip daddr 127.0.0.1 tcp dport 2379";
+    expiring(packets, &[DROP_WRITES], now_s, ETCD_RULES_LAST_S)
+}
+
+/// The commands that replace the table's rules by these, for the incoming `packets` and for a limited time.
+fn expiring(packets: &str, rules: &[&str], now_s: u64, last_s: u64) -> String {
+    let (from, until) = (now_s.saturating_sub(1), now_s + last_s);
+    let mut commands = vec![
         format!("add table {TABLE}"),
         format!("flush table {TABLE}"),
         format!("add chain {TABLE} input {{ type filter hook input priority 0; }}"),
-        format!("{rule} tcp flags & syn == syn reject with tcp reset"),
-        format!("{rule} tcp flags & psh == psh drop"),
-    ]
-    .join("; ")
+    ];
+    commands.extend(rules.iter().map(|rule| {
+        format!("add rule {TABLE} input {packets} meta time >= {from} meta time < {until} {rule}")
+    }));
+    commands.join("; ")
 }
 
 /// Parses a duration in Go's notation, as `1m30s`, down to milliseconds.
@@ -202,6 +243,18 @@ mod tests {
             assert_eq!(text.matches("add rule").count(), 2, "{text}");
             assert_eq!(text.matches(&wanted).count(), 2, "{text}");
         }
+    }
+
+    #[test]
+    fn the_hold_of_etcd_expires_and_names_only_its_loopback_address() {
+        let text = hold_etcd(100);
+        let address = clients::LOCAL_ETCD.trim_start_matches("https://");
+        let (ip, port) = address.split_once(':').unwrap();
+        let wanted = format!(
+            "input ip daddr {ip} tcp dport {port} meta time >= 99 meta time < 102 {DROP_WRITES}"
+        );
+        assert_eq!(text.matches("add rule").count(), 1, "{text}");
+        assert!(text.ends_with(&wanted), "{text}");
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! Ensures that another member leads etcd. The leader itself transfers leadership to the listed voter with the longest log: etcd accepts no writes
-//! until the new leader has the complete log.
+//! Ensures that another member leads etcd. The leader itself transfers leadership to a listed voter that has caught up: etcd drops writes until the
+//! new leader has the complete log. `docs/design/etcd-rules.md` says which writes a transfer can cost.
 
 use std::collections::BTreeSet;
 
-use quorate_etcd::{Client, Member, Status};
-use quorate_plan::{MemberId, Permit, kubeadm::Peer, observation::alarm_of, state};
+use quorate_etcd::{Client, EtcdError, Member, Status};
+use quorate_plan::{MemberId, NodeName, Permit, kubeadm::Peer, observation::alarm_of, state};
 
 use super::{
-    ANSWER_WITHIN, Act, Attempt, Work,
+    ANSWER_WITHIN, Act, Attempt, Work, api_server,
     members::{agreed, judge},
     required,
 };
@@ -27,18 +27,26 @@ pub(super) async fn hand_over(
     state: &state::LeaderMoved,
 ) -> Result<(), ActionError> {
     required(state, permit)?;
-    let urls: BTreeSet<String> = state.to.iter().map(Peer::peer_url).collect();
+    let urls = ranked(&state.to, work.node);
     work.retry("another member to become etcd's leader", || async {
         attempt(work, client, state.member, &urls).await
     })
     .await
 }
 
+/// The peer URLs of the possible leaders, the best one last. Nodes are taken out of service in the order of their names. So the best is the one
+/// before this node, which has had its turn, or else the one whose turn comes last.
+fn ranked(to: &BTreeSet<Peer>, own: &NodeName) -> Vec<String> {
+    let mut peers: Vec<&Peer> = to.iter().collect();
+    peers.sort_by_key(|peer| (peer.name < *own, peer.name.clone()));
+    peers.into_iter().map(Peer::peer_url).collect()
+}
+
 async fn attempt(
     work: &Work<'_>,
     client: &Client,
     member: MemberId,
-    urls: &BTreeSet<String>,
+    urls: &[String],
 ) -> Result<(), Attempt> {
     let status = client
         .status(ANSWER_WITHIN)
@@ -61,7 +69,7 @@ async fn attempt(
     for there in members.iter().filter(|there| may_lead(there, urls)) {
         candidates.push((there, ask(work, there).await));
     }
-    let target = furthest(&status, &candidates).ok_or_else(|| {
+    let target = successor(&status, &candidates, urls).ok_or_else(|| {
         let seen: Vec<String> = candidates
             .iter()
             .map(|(there, status)| match status {
@@ -78,15 +86,42 @@ async fn attempt(
             }
         )))
     })?;
-    match client.move_leader(target.id, ANSWER_WITHIN).await {
+    let own = members.iter().find(|there| there.id == status.member_id);
+    match transfer(work, client, own, target).await {
         // Read the status again: it shows the result, even if the response was lost.
         Ok(()) => Err(Attempt::Again(format!("handed over to {}", target.name))),
         Err(err) => Err(judge("moving leadership", err)),
     }
 }
 
+/// Moves the leadership. Requests of this host's API server wait meanwhile, because the leader would reject its writes.
+async fn transfer(
+    work: &Work<'_>,
+    client: &Client,
+    own: Option<&Member>,
+    target: &Member,
+) -> Result<(), EtcdError> {
+    match past_the_hold(work, own).await {
+        Some(direct) => {
+            let moved = direct.move_leader(target.id, ANSWER_WITHIN);
+            api_server::hold_etcd_requests(work, moved).await
+        }
+        None => client.move_leader(target.id, ANSWER_WITHIN).await,
+    }
+}
+
+/// A connected client for this host's member, at another address than the API server uses. `None`: there is none, so nothing can be held back.
+async fn past_the_hold(work: &Work<'_>, own: Option<&Member>) -> Option<Client> {
+    let own = own.filter(|_| api_server::uses_local_etcd(work))?;
+    let is_loopback = |url: &str| url.contains("//127.") || url.contains("//localhost:");
+    let url = own.client_urls.iter().find(|url| !is_loopback(url))?;
+    let client = clients::etcd(work.paths, url).ok()?;
+    let status = client.status(ANSWER_WITHIN).await.ok()?;
+    (status.member_id == own.id).then_some(client)
+}
+
 /// Whether a member is a started voter with one of the listed peer URLs.
-fn may_lead(member: &Member, urls: &BTreeSet<String>) -> bool {
+fn may_lead(member: &Member, urls: &[String]) -> bool {
     !member.is_learner
         && member.has_started()
         && member.peer_urls.iter().any(|url| urls.contains(url))
@@ -109,10 +144,11 @@ fn is_well(status: &Status) -> bool {
     })
 }
 
-/// The healthy, listed follower with the longest log. `None`: there is none.
-fn furthest<'a>(
+/// The best of the healthy followers that have caught up with the leader's status, or else the one with the longest log. `None`: there is none.
+fn successor<'a>(
     leader: &Status,
     candidates: &[(&'a Member, Result<Status, String>)],
+    ranked: &[String],
 ) -> Option<&'a Member> {
     candidates
         .iter()
@@ -124,7 +160,28 @@ fn furthest<'a>(
                 && !status.is_learner
                 && is_well(status)
         })
-        // If two are equal, the lower ID wins, so that the result is always the same.
-        .max_by_key(|(member, status)| (status.raft_index, std::cmp::Reverse(member.id)))
+        // Followers are asked one after the other, so an index beyond the leader's only shows which was asked last.
+        .max_by_key(|(member, status)| {
+            let rank = ranked.iter().position(|url| member.peer_urls.contains(url));
+            (status.raft_index.min(leader.raft_index), rank)
+        })
         .map(|(member, _)| member)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_best_leader_has_had_its_turn_or_comes_last() {
+        let peer = |n: u8| Peer {
+            name: format!("cp-{n}").parse().unwrap(),
+            address: [10, 0, 0, n].into(),
+        };
+        for (own, wanted) in [(1, [2, 3, 4, 5]), (3, [4, 5, 1, 2]), (5, [1, 2, 3, 4])] {
+            let to: BTreeSet<Peer> = (1..=5).filter(|n| *n != own).map(peer).collect();
+            let wanted = wanted.map(|n| peer(n).peer_url());
+            assert_eq!(ranked(&to, &peer(own).name), wanted, "from cp-{own}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use crate::{MemberId, NodeName, Observation, kubeadm::Peer, quorum::Quorum};
 pub struct LeaderMoved {
     /// The etcd member of this host.
     pub member: MemberId,
-    /// Hosts whose members may become the leader. The first healthy voter among them does.
+    /// Hosts whose members may become the leader. The host chooses a healthy voter among them.
     pub to: BTreeSet<Peer>,
 }
 
