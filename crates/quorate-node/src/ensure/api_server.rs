@@ -16,7 +16,7 @@ use nix::{
 use quorate_plan::settings::API_SERVER;
 use tokio::{net::TcpStream, time::sleep};
 
-use super::{ANSWER_WITHIN, Work};
+use super::{ANSWER_WITHIN, Work, own_api};
 use crate::{clients, command::Command, containers, error::ActionError, shown, utc};
 
 /// The nftables table that holds requests back.
@@ -44,14 +44,51 @@ const REQUESTS_END_WITHIN: Duration = Duration::from_secs(5);
 /// The time that the kubelet gives a static pod to stop.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
+/// Time for the kubelet to start the API server again. After several restarts within ten minutes, it waits for up to five.
+const READY_WITHIN: Duration = Duration::from_secs(420);
+
+/// Runs `action` while this host's API server has no clients, and waits until a new one is ready. Only a stop makes clients leave connections that
+/// they keep open.
+///
+/// If this process is killed meanwhile, the API server ends by itself, and the kubelet starts it again.
+pub(super) async fn without_clients(
+    work: &Work<'_>,
+    action: impl Future<Output = Result<(), ActionError>>,
+) -> Result<(), ActionError> {
+    if !has_kubelet(work)? {
+        return action.await;
+    }
+    let api = own_api(work)?;
+    let old = container(work).await?;
+    stop(work).await?;
+    let result = action.await;
+    if let Some(id) = old {
+        // It may have ended already. Its successor must not be killed.
+        let _ = containers::signal(work.tools, &id, "SIGKILL").await;
+    }
+    result?;
+    work.wait_for("the API server to restart", READY_WITHIN, || async {
+        match api.readyz(ANSWER_WITHIN).await {
+            Ok(readyz) if readyz.is_ready() => Ok(()),
+            Ok(_) => Err("it is not ready".to_owned()),
+            Err(error) => Err(shown::line(&shown::chain(&error))),
+        }
+    })
+    .await
+}
+
+fn has_kubelet(work: &Work<'_>) -> Result<bool, ActionError> {
+    let units = work.seen.host(work.node)?.units.get()?;
+    Ok(units.get("kubelet").is_some_and(|unit| unit.active))
+}
+
 /// Makes the API server send its clients away, and lets its running requests end. It may still serve watches afterwards: the next SIGTERM, from the
 /// kubelet or from systemd, ends it immediately.
 ///
 /// Does nothing if it does not serve, or if no kubelet would start it again.
 pub(super) async fn stop(work: &Work<'_>) -> Result<(), ActionError> {
-    let facts = work.seen.host(work.node)?;
-    let manifests = facts.manifests.get()?;
-    let has_kubelet = (facts.units.get()?.get("kubelet")).is_some_and(|unit| unit.active);
+    let manifests = work.seen.host(work.node)?.manifests.get()?;
+    let has_kubelet = has_kubelet(work)?;
     let Some(address) = clients::apiserver_address(manifests).filter(|_| has_kubelet) else {
         return Ok(());
     };

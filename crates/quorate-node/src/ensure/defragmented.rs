@@ -3,7 +3,7 @@
 use quorate_etcd::AlarmKind;
 use quorate_plan::{HostState, Missing, Permit, Refusal, state};
 
-use super::{ANSWER_WITHIN, Act, Work, required};
+use super::{ANSWER_WITHIN, Act, Work, api_server, required};
 use crate::{
     backup::snapshot,
     clients, durable,
@@ -44,9 +44,16 @@ impl Act for state::Defragmented {
         )
         .unwrap_or(facts::ETCD_DATA);
         snapshot::has_room_for(&work.paths.at(data), status().await?.db_size_in_use)?;
-        etcd.defragment(work.patience)
-            .await
-            .map_err(ActionError::etcd("defragmenting"))?;
+        let defragment = async {
+            etcd.defragment(work.patience)
+                .await
+                .map_err(ActionError::etcd("defragmenting"))
+        };
+        // The API server would wait for this member, and the drain at the load balancer has only moved new connections.
+        match self.others_write {
+            true => api_server::without_clients(work, defragment).await?,
+            false => defragment.await?,
+        }
         work.progress.say(format!(
             "{} MiB before, {} MiB now",
             view.db_bytes >> 20,

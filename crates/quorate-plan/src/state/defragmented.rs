@@ -27,7 +27,10 @@ impl EndState for Defragmented {
     }
 
     fn details(&self) -> Vec<String> {
-        Vec::new()
+        match self.others_write {
+            true => vec!["the API server restarts, so that its clients move away".to_owned()],
+            false => Vec::new(),
+        }
     }
 
     fn profile(&self) -> Profile<'_> {

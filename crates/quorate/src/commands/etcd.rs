@@ -30,8 +30,9 @@ pub enum Command {
     Alarms(ShowArguments),
     /// Free unused space, and end a NOSPACE alarm.
     ///
-    /// One member at a time: followers first, then the leader, after a leadership transfer. If etcd is out of space, this also compacts it, and
-    /// disarms the alarm once all members have room. Shows the plan and asks once.
+    /// One member at a time: followers first, then the leader, after a leadership transfer. Each node's API server restarts, so that its clients
+    /// do not wait for the member. If etcd is out of space, none restarts: this also compacts it, and disarms the alarm once all members have
+    /// room. Shows the plan and asks once.
     #[command(
         before_help = "Examples:\n  quorate etcd defrag -f demo.yaml\n  quorate etcd defrag --compact"
     )]
