@@ -167,7 +167,7 @@ const CASES: &[Case] = &[
     Case {
         name: "reboot",
         full: true,
-        budget_s: 600,
+        budget_s: 720,
         kubernetes: None,
         about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, etcd is defragmented, and a worker is removed",
         run: reboot::run,

@@ -16,7 +16,7 @@ use nix::{
 use quorate_plan::settings::API_SERVER;
 use tokio::{net::TcpStream, time::sleep};
 
-use super::{ANSWER_WITHIN, Work, own_api};
+use super::{ANSWER_WITHIN, Work, apiserver, own_api};
 use crate::{clients, command::Command, containers, error::ActionError, shown, utc};
 
 /// The nftables table that holds requests back.
@@ -48,14 +48,15 @@ const GRACE_PERIOD: Duration = Duration::from_secs(30);
 const READY_WITHIN: Duration = Duration::from_secs(420);
 
 /// Runs `action` while this host's API server has no clients, and waits until a new one is ready. Only a stop makes clients leave connections that
-/// they keep open.
+/// they keep open. The last ready API server is not stopped.
 ///
 /// If this process is killed meanwhile, the API server ends by itself, and the kubelet starts it again.
 pub(super) async fn without_clients(
     work: &Work<'_>,
     action: impl Future<Output = Result<(), ActionError>>,
 ) -> Result<(), ActionError> {
-    if !has_kubelet(work)? {
+    if !has_kubelet(work)? || !another_is_ready(work).await {
+        work.progress.say("the API server keeps running and its clients wait, because the kubelet does not run or no other API server is ready");
         return action.await;
     }
     let api = own_api(work)?;
@@ -75,6 +76,20 @@ pub(super) async fn without_clients(
         }
     })
     .await
+}
+
+/// Whether clients have somewhere to go. The permit for an interruption only counts etcd's members.
+async fn another_is_ready(work: &Work<'_>) -> bool {
+    let peers = work.claim.intent.spec.peers();
+    for peer in peers.iter().filter(|peer| peer.name != *work.node) {
+        if let Ok(api) = clients::api(work.paths, "admin.conf", apiserver(peer))
+            && let Ok(readyz) = api.readyz(ANSWER_WITHIN).await
+            && readyz.is_ready()
+        {
+            return true;
+        }
+    }
+    false
 }
 
 fn has_kubelet(work: &Work<'_>) -> Result<bool, ActionError> {
