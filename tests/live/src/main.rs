@@ -239,9 +239,9 @@ const CASES: &[Case] = &[
     Case {
         name: "disaster",
         full: true,
-        budget_s: 780,
+        budget_s: 840,
         kubernetes: None,
-        about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all control-plane nodes are lost and restored",
+        about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all nodes are lost and restored",
         run: restore::disaster,
     },
     Case {

@@ -99,7 +99,7 @@ fn under_load(stage: &mut Stage, file: &str) -> Result<(String, History)> {
 }
 
 /// The commands of the guide to backups, and full disks. Then a restore is killed in each phase, and a node loses power meanwhile. So is a
-/// recovery. At last all control-plane nodes are lost.
+/// recovery. At last all control-plane nodes and the worker are lost.
 pub fn disaster(stage: &mut Stage) -> Result<()> {
     const PLACES: [Place; 6] = [
         Place::at_lines(&["stepStarted", "restoreStaged"], 3),
@@ -175,7 +175,7 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     // The same backup once more: its revisions must not repeat those of the first restore.
     let newer = write(stage, "newer")?;
     destroy(stage, file, &NODES)?;
-    stage.succeed(&restore)?;
+    without_the_worker(stage, file, &restore)?;
     restored(stage, &token, newer, 3)?;
     cluster.judge(stage, &NODES)?;
     let timer = "systemctl is-active quorate-backup.timer";
@@ -190,6 +190,30 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     stage.tell("live-disaster", Happened::ByHand);
     stage.succeed(&["replace", "cp-3", "--yes", "-f", file])?;
     cluster.judge(stage, &NODES)
+}
+
+/// Destroys the worker, and confirms that to the restore. Afterwards a new host joins under its name.
+fn without_the_worker(stage: &mut Stage, file: &str, restore: &[&str]) -> Result<()> {
+    destroy(stage, file, &["w-1"])?;
+    stage.tell("live-disaster", Happened::ByHand);
+    let text = fs::read_to_string(file)?;
+    fs::write(
+        file,
+        text.replace("workers: { count: 1 }", "workers: { count: 0 }"),
+    )?;
+    stage.succeed(&[restore, &["--accept", "worker-may-run=w-1"][..]].concat())?;
+    let node = kubectl(stage, "get node w-1 --ignore-not-found -o name")?;
+    stage.check_eq("the lost worker has no Node", &node.as_str(), &"");
+    let pods = kubectl(stage, "get pods --field-selector spec.nodeName=w-1 -o name")?;
+    stage.check_eq(
+        "no pod of the Deployment is bound to it",
+        &pods.as_str(),
+        &"",
+    );
+    fs::write(file, text)?;
+    stage.tell("live-disaster", Happened::ByHand);
+    stage.succeed(&["apply", "--yes", "-f", file])?;
+    Ok(())
 }
 
 /// A restore and a recovery are killed at each step on each host, and continued.

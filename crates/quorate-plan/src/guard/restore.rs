@@ -48,16 +48,18 @@ pub(crate) fn unconfirmed<'a>(
     restore: &'a Restore,
     accepted: &'a BTreeSet<Acceptance>,
 ) -> impl Iterator<Item = Refusal> + 'a {
-    let is_off = |node: &NodeName| {
-        let view = seen.infra.get(node).and_then(|view| view.get().ok());
-        view.is_some_and(|view| matches!(view.power, Power::Off | Power::Absent))
-    };
     restore
         .former
         .iter()
-        .filter(move |node| seen.host(node).is_err() && !is_off(node))
+        .filter(move |node| seen.host(node).is_err() && !is_off(seen, node))
         .map(|node| Refusal::NotProvenOff { node: node.clone() })
         .filter(|refusal| !refusal.accepted(accepted))
+}
+
+/// Whether the provider reports that the machine is off or does not exist.
+pub(crate) fn is_off(seen: &Observation, node: &NodeName) -> bool {
+    let view = seen.infra.get(node).and_then(|view| view.get().ok());
+    view.is_some_and(|view| matches!(view.power, Power::Off | Power::Absent))
 }
 
 /// Whether the host responds and has an etcd member or an API server.

@@ -1,4 +1,4 @@
-//! The backup schedules and restores that hosts have recorded.
+//! What backups and restores need to know about hosts.
 
 use super::{HostFacts, Observation};
 use crate::{
@@ -27,6 +27,13 @@ impl Observation {
         spec.control_plane
             .keys()
             .find_map(|node| Some(&self.host(node).ok()?.backups.get().ok()?.as_ref()?.schedule))
+    }
+
+    /// Whether the host responds, and is not known to lack a kubelet.conf, as a reinstalled host does.
+    pub fn reaches_kubelet_host(&self, node: &NodeName) -> bool {
+        self.host(node).is_ok_and(|facts| {
+            !matches!(facts.kubeconfigs.get(), Ok(files) if !files.contains_key("kubelet.conf"))
+        })
     }
 
     /// The records of all observed hosts.

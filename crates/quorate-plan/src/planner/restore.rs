@@ -17,8 +17,9 @@ use crate::{
     backup::BackupDescription,
     change::Change,
     dry_run,
-    guard::restore::{continuable, has_control_plane, unconfirmed},
+    guard::restore::{continuable, has_control_plane, is_off, unconfirmed},
     image::minor_version,
+    refusal::RefusalCode,
     restore::{Restore, RestorePhase},
     seen::Missing,
     state::{self, HostState, Status},
@@ -183,6 +184,22 @@ fn has_original_host(
     }
     let facts = seen.host(node)?;
     Ok(facts.components.get()?.is_none() && facts.kubeconfigs.get()?.contains_key("kubelet.conf"))
+}
+
+/// Workers whose pods cannot write any more: their machines are off, as the provider reports or the operator confirms. The Node objects of the snapshot
+/// are unknown until it is restored, so a confirmation also counts for a name that the cluster file lacks. It never counts for a host that responds and
+/// may run a kubelet.
+fn lost_workers<'a>(intent: &'a Intent, seen: &Observation) -> BTreeSet<&'a NodeName> {
+    let spec = &intent.spec;
+    let off = spec.workers.keys().filter(|node| is_off(seen, node));
+    let confirmed = intent
+        .accepted
+        .iter()
+        .filter(|one| one.risk == RefusalCode::WorkerMayRun)
+        .map(|one| &one.node)
+        .filter(|node| spec.workers.contains_key(*node) || spec.machine(node).is_none())
+        .filter(|node| !seen.reaches_kubelet_host(node));
+    off.chain(confirmed).collect()
 }
 
 struct Restoration<'a> {
@@ -423,9 +440,14 @@ impl<'a> Restoration<'a> {
         );
         cluster.backends(draft, first, &nodes);
         cluster.share(draft, &nodes);
-        // Members of the backup that have left since then get their Node objects back. Node objects of workers are never deleted.
-        let gone = self.restore.former.union(&self.backup.members);
-        for node in gone.filter(|node| cluster.spec.machine(node).is_none()) {
+        // Members of the backup that have left since then get their Node objects back.
+        let gone: BTreeSet<&NodeName> = self
+            .restore
+            .former
+            .union(&self.backup.members)
+            .filter(|node| cluster.spec.machine(node).is_none())
+            .collect();
+        for &node in &gone {
             let address = cluster.intent.machine(node).map(|machine| machine.address);
             let leaving_node = LeavingNode::left(Some(node.clone()), address.into_iter().collect());
             match cluster.seen.host(node) {
@@ -433,6 +455,16 @@ impl<'a> Restoration<'a> {
                 Err(_) => cluster.clear_places(draft, first, &leaving_node),
             }
         }
+        let lost = lost_workers(cluster.intent, cluster.seen);
+        let deleted = lost
+            .difference(&gone)
+            .map(|&node| step(first, state::NodeDeleted { node: node.clone() }));
+        draft.stage(
+            cluster.seen,
+            "Delete the Nodes of lost workers",
+            None,
+            deleted.collect(),
+        );
         Ok(())
     }
 

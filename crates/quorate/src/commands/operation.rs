@@ -100,6 +100,11 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         seen = interrupts.interruptible(settled).await?;
     }
     known::forget_reset(cluster, intent, &seen, console)?;
+    if let Goal::Restore { .. } = intent.goal {
+        for kept in show::backup::kept_nodes(&cluster.path, &intent.spec, &seen) {
+            console.warn(kept);
+        }
+    }
     let follow_up = Box::pin(dns_follow_up(world, intent, &seen));
     if let Some((intent, planned)) = interrupts.interruptible(follow_up).await? {
         console.say(DNS_ON_ONE_NODE);
