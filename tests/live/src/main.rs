@@ -67,6 +67,7 @@ mod reboot;
 mod registry;
 mod restore;
 mod restore_encrypted;
+mod restore_five;
 mod rpm_repository;
 mod settings;
 mod shared_address;
@@ -259,6 +260,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "a restore and a recovery on new hosts are killed at every step and continued",
         run: restore::killed,
+    },
+    Case {
+        name: "recover-five",
+        full: true,
+        budget_s: 480,
+        kubernetes: None,
+        about: "three of five control-plane nodes are lost, and the cluster is recovered from the survivor with more writes",
+        run: restore_five::run,
     },
     Case {
         name: "guard-all",
