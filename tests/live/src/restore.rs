@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::{
     backups,
+    bare::Bare,
     bring_up::nothing_to_do,
     continuity::{self, Continuity, History, TOO_OLD},
     control_plane_nodes::ControlPlaneNodes,
@@ -157,6 +158,7 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
         !exists(stage, "newer")?,
     );
 
+    let restored_id = cluster_id(hosts)?;
     let last = write(stage, "before-the-loss")?;
     destroy(stage, file, &["cp-1", "cp-3"])?;
     let recover = ["recover", "--yes", "-f", file];
@@ -166,6 +168,10 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
         stage.check_eq(&what, &ended, &Ended::Killed);
     }
     stage.succeed(&recover)?;
+    stage.check(
+        "the same members have another cluster ID, so the previous ones cannot join",
+        cluster_id(hosts)? != restored_id,
+    );
     restored(stage, &token, last, 1)?;
     stage.check(
         "the last write before the loss is there",
@@ -190,6 +196,14 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     stage.tell("live-disaster", Happened::ByHand);
     stage.succeed(&["replace", "cp-3", "--yes", "-f", file])?;
     cluster.judge(stage, &NODES)
+}
+
+/// The ID of the cluster of cp-2. etcd rejects peers with another one.
+fn cluster_id(hosts: &Bare) -> Result<u64> {
+    let status = hosts.run("cp-2", &format!("{ETCDCTL} endpoint status -w json"))?;
+    let status: serde_json::Value = serde_json::from_str(&status)?;
+    let id = status[0]["Status"]["header"]["cluster_id"].as_u64();
+    id.context("etcdctl prints no cluster ID")
 }
 
 /// Destroys the worker, and confirms that to the restore. Afterwards a new host joins under its name.
