@@ -68,6 +68,7 @@ mod reboot;
 mod registry;
 mod restore;
 mod restore_encrypted;
+mod restore_five;
 mod rpm_repository;
 mod settings;
 mod shared_address;
@@ -240,9 +241,9 @@ const CASES: &[Case] = &[
     Case {
         name: "disaster",
         full: true,
-        budget_s: 780,
+        budget_s: 840,
         kubernetes: None,
-        about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all control-plane nodes are lost and restored",
+        about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all nodes are lost and restored",
         run: restore::disaster,
     },
     Case {
@@ -260,6 +261,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "a restore and a recovery on new hosts are killed at every step and continued",
         run: restore::killed,
+    },
+    Case {
+        name: "recover-five",
+        full: true,
+        budget_s: 480,
+        kubernetes: None,
+        about: "three of five control-plane nodes are lost, and the cluster is recovered from the survivor with more writes",
+        run: restore_five::run,
     },
     Case {
         name: "guard-all",

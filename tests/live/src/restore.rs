@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::{
     backup_copies, backups,
+    bare::Bare,
     bring_up::nothing_to_do,
     continuity::{self, Continuity, History, TOO_OLD},
     control_plane_nodes::ControlPlaneNodes,
@@ -99,7 +100,7 @@ fn under_load(stage: &mut Stage, file: &str) -> Result<(String, History)> {
 }
 
 /// The commands of the guide to backups, and full disks. Then a restore is killed in each phase, and a node loses power meanwhile. So is a
-/// recovery. At last all control-plane nodes are lost.
+/// recovery. At last all control-plane nodes and the worker are lost.
 pub fn disaster(stage: &mut Stage) -> Result<()> {
     const PLACES: [Place; 6] = [
         Place::at_lines(&["stepStarted", "restoreStaged"], 3),
@@ -158,6 +159,7 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
         !exists(stage, "newer")?,
     );
 
+    let restored_id = cluster_id(hosts)?;
     let last = write(stage, "before-the-loss")?;
     destroy(stage, file, &["cp-1", "cp-3"])?;
     let recover = ["recover", "--yes", "-f", file];
@@ -167,6 +169,10 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
         stage.check_eq(&what, &ended, &Ended::Killed);
     }
     stage.succeed(&recover)?;
+    stage.check(
+        "the same members have another cluster ID, so the previous ones cannot join",
+        cluster_id(hosts)? != restored_id,
+    );
     restored(stage, &token, last, 1)?;
     stage.check(
         "the last write before the loss is there",
@@ -176,7 +182,7 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     // The same backup once more: its revisions must not repeat those of the first restore.
     let newer = write(stage, "newer")?;
     destroy(stage, file, &NODES)?;
-    stage.succeed(&restore)?;
+    without_the_worker(stage, file, &restore)?;
     restored(stage, &token, newer, 3)?;
     cluster.judge(stage, &NODES)?;
     let timer = "systemctl is-active quorate-backup.timer";
@@ -191,6 +197,38 @@ pub fn disaster(stage: &mut Stage) -> Result<()> {
     stage.tell("live-disaster", Happened::ByHand);
     stage.succeed(&["replace", "cp-3", "--yes", "-f", file])?;
     cluster.judge(stage, &NODES)
+}
+
+/// The ID of the cluster of cp-2. etcd rejects peers with another one.
+fn cluster_id(hosts: &Bare) -> Result<u64> {
+    let status = hosts.run("cp-2", &format!("{ETCDCTL} endpoint status -w json"))?;
+    let status: serde_json::Value = serde_json::from_str(&status)?;
+    let id = status[0]["Status"]["header"]["cluster_id"].as_u64();
+    id.context("etcdctl prints no cluster ID")
+}
+
+/// Destroys the worker, and confirms that to the restore. Afterwards a new host joins under its name.
+fn without_the_worker(stage: &mut Stage, file: &str, restore: &[&str]) -> Result<()> {
+    destroy(stage, file, &["w-1"])?;
+    stage.tell("live-disaster", Happened::ByHand);
+    let text = fs::read_to_string(file)?;
+    fs::write(
+        file,
+        text.replace("workers: { count: 1 }", "workers: { count: 0 }"),
+    )?;
+    stage.succeed(&[restore, &["--accept", "worker-may-run=w-1"][..]].concat())?;
+    let node = kubectl(stage, "get node w-1 --ignore-not-found -o name")?;
+    stage.check_eq("the lost worker has no Node", &node.as_str(), &"");
+    let pods = kubectl(stage, "get pods --field-selector spec.nodeName=w-1 -o name")?;
+    stage.check_eq(
+        "no pod of the Deployment is bound to it",
+        &pods.as_str(),
+        &"",
+    );
+    fs::write(file, text)?;
+    stage.tell("live-disaster", Happened::ByHand);
+    stage.succeed(&["apply", "--yes", "-f", file])?;
+    Ok(())
 }
 
 /// A restore and a recovery are killed at each step on each host, and continued.
