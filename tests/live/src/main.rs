@@ -169,7 +169,7 @@ const CASES: &[Case] = &[
     Case {
         name: "reboot",
         full: true,
-        budget_s: 720,
+        budget_s: 600,
         kubernetes: None,
         about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, etcd is defragmented, and a worker is removed",
         run: reboot::run,

@@ -43,14 +43,15 @@ impl Act for state::Defragmented {
             "data-dir",
         )
         .unwrap_or(facts::ETCD_DATA);
-        snapshot::has_room_for(&work.paths.at(data), status().await?.db_size_in_use)?;
+        let in_use_bytes = status().await?.db_size_in_use;
+        snapshot::has_room_for(&work.paths.at(data), in_use_bytes)?;
         let defragment = async {
             etcd.defragment(work.patience)
                 .await
                 .map_err(ActionError::etcd("defragmenting"))
         };
         // The API server would wait for this member, and the drain at the load balancer has only moved new connections.
-        match self.others_write {
+        match self.others_write && in_use_bytes >> 20 >= Self::RESTART_FROM_MIB {
             true => api_server::without_clients(work, defragment).await?,
             false => defragment.await?,
         }

@@ -18,6 +18,11 @@ pub struct Defragmented {
     pub others_write: bool,
 }
 
+impl Defragmented {
+    /// From this size on, the API server is stopped meanwhile. Less data blocks the member for under a second, which hurts less than a restart.
+    pub const RESTART_FROM_MIB: u64 = 100;
+}
+
 impl EndState for Defragmented {
     fn sentence(&self) -> String {
         format!(
@@ -28,7 +33,10 @@ impl EndState for Defragmented {
 
     fn details(&self) -> Vec<String> {
         match self.others_write {
-            true => vec!["the API server restarts, so that its clients move away".to_owned()],
+            true => vec![format!(
+                "with {} MiB or more in use, the API server restarts, so that its clients move away",
+                Self::RESTART_FROM_MIB
+            )],
             false => Vec::new(),
         }
     }

@@ -30,8 +30,8 @@ pub enum Command {
     Alarms(ShowArguments),
     /// Free unused space, and end a NOSPACE alarm.
     ///
-    /// One member at a time: followers first, then the leader, after a leadership transfer. Each node's API server restarts, so that its clients
-    /// do not wait for the member. If etcd is out of space, none restarts: this also compacts it, and disarms the alarm once all members have
+    /// One member at a time: followers first, then the leader, after a leadership transfer. With 100 MiB or more in use, each node's API
+    /// server restarts, so that its clients do not wait for the member. If etcd is out of space, none restarts: this also compacts it, and disarms the alarm once all members have
     /// room. Shows the plan and asks once.
     #[command(
         before_help = "Examples:\n  quorate etcd defrag -f demo.yaml\n  quorate etcd defrag --compact"
