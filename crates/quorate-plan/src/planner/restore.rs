@@ -40,11 +40,18 @@ impl Restore {
             .flat_map(|view| view.members.values())
             .filter_map(|member| member.name.parse().ok())
             .collect();
-        // A member that responds knows which members have left since the backup.
-        let mut former = match listed.is_empty() {
-            true => backup.members.clone(),
-            false => listed,
+        // The restore deletes the Nodes of former members. One that has left both etcd and Kubernetes since the backup needs no new confirmation.
+        let nodes = seen
+            .api()
+            .ok()
+            .flatten()
+            .and_then(|api| api.nodes.get().ok());
+        let has_left = |node: &NodeName| {
+            !listed.is_empty() && nodes.is_some_and(|nodes| !nodes.contains_key(node))
         };
+        let mut former = backup.members.clone();
+        former.retain(|node| !has_left(node));
+        former.extend(listed);
         former.extend(intent.removed_from_spec.keys().cloned());
         let summary = &backup.summary;
         let mut revision = Self::first_revision(summary.revision, summary.created_s, now_s);
