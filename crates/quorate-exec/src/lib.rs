@@ -12,6 +12,7 @@ pub mod machines;
 pub mod nlb;
 pub mod observe;
 pub mod operation;
+mod overload;
 mod pace;
 pub mod relayed;
 pub mod run;

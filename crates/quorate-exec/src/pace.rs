@@ -23,6 +23,12 @@ pub(crate) const READINESS_AGE_MAX: Duration = Duration::from_secs(20);
 /// for up to a minute.
 pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(90);
 
+/// The same limit for a cluster that is overloaded, as long as its etcd makes progress.
+pub(crate) const OVERLOAD_MAX: Duration = Duration::from_secs(300);
+
+/// An observation that takes this long may have reached a host's time limit for etcd or the API server.
+pub(crate) const SLOW_MIN: Duration = Duration::from_secs(2);
+
 /// How long a plan may contain more than was approved before the operator is asked again. A unit that restarts is down for seconds.
 pub(crate) const UNITS_MAX: Duration = Duration::from_secs(10);
 

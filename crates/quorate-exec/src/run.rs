@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     fence::{self, HeldLock},
     observe::{TimedObservation, arriving_max},
+    overload::Overload,
     pace,
     seam::{Environment, Hosts, Infra},
     stage::act,
@@ -294,7 +295,9 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         let since = Instant::now();
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut told: Option<(String, Instant)> = None;
+        let mut overload = Overload::default();
         loop {
+            let began = Instant::now();
             // An observation may wait for an unresponsive host for longer than an operator waits after Ctrl-C.
             let mut observed = tokio::select! {
                 biased;
@@ -315,7 +318,10 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                 }
                 Err(hold) => hold,
             };
-            let patience = patience(&hold, self.acted.get(), arriving_max(seen));
+            if matches!(&hold, Hold::Refused(refusals) if refusals.iter().all(is_missing)) {
+                overload.note(seen, began.elapsed());
+            }
+            let patience = overload.patience(patience(&hold, self.acted.get(), arriving_max(seen)));
             if since.elapsed() >= patience || self.stop.asked() >= Stop::BeforeNextEffect {
                 return Err(ended(hold));
             }

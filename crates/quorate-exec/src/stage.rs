@@ -18,6 +18,7 @@ use tokio::{
 use crate::{
     fence::HeldLock,
     observe::TimedObservation,
+    overload::Overload,
     pace,
     run::{Run, may_rest, refused},
     seam::{HostError, Hosts, Infra},
@@ -277,6 +278,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         let mut silent: Option<Instant> = None;
         let mut told: Option<(String, Instant)> = None;
         let mut unsure: Option<Instant> = None;
+        let mut overload = Overload::default();
         loop {
             // The host refused because of missing information, so observe again however recent the last observation is.
             let afresh = unsure.is_some();
@@ -304,7 +306,10 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                         refusal.code(),
                         RefusalCode::Missing | RefusalCode::WouldLoseQuorum
                     );
-                    if !passes || since.elapsed() >= pace::SETTLING_MAX {
+                    if refusal.code() == RefusalCode::Missing {
+                        overload.note(self.observed.borrow_mut().now(), began.elapsed());
+                    }
+                    if !passes || since.elapsed() >= overload.patience(pace::SETTLING_MAX) {
                         return Err(Failure::Refused(*refusal));
                     }
                     refusal.to_string()

@@ -14,6 +14,7 @@ use crate::{
     command::Tools,
     durable::{self, FileError},
     error::ActionError,
+    facts::patience,
     paths::Paths,
     resolve,
 };
@@ -34,7 +35,11 @@ pub(crate) fn etcd(paths: &Paths, url: &str) -> Result<Etcd, ActionError> {
         cert_pem: needed(paths.pki("etcd/healthcheck-client.crt"))?,
         key_pem: needed(paths.pki("etcd/healthcheck-client.key"))?,
     };
-    Ok(Etcd::connect(url, Some(&tls), Timeouts::default())?)
+    let timeouts = Timeouts {
+        connect: patience(),
+        ..Timeouts::default()
+    };
+    Ok(Etcd::connect(url, Some(&tls), timeouts)?)
 }
 
 /// A client for this host's own API server, with a kubeconfig of this host.

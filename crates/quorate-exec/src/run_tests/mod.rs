@@ -2,6 +2,7 @@
 
 mod acting;
 mod fencing;
+mod overloaded;
 mod stopping;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,6 +146,10 @@ struct Fake {
     far: RefCell<BTreeSet<(String, NodeName)>>,
     /// Whether responding hosts run etcd.
     etcd_runs: Cell<bool>,
+    /// The Raft index that it reports.
+    raft_index: Cell<u64>,
+    /// Duration of a host's report.
+    report_takes: Cell<Duration>,
     asked: RefCell<BTreeMap<String, u32>>,
     log: RefCell<Vec<String>>,
     fault: RefCell<Option<Fault>>,
@@ -166,6 +171,8 @@ impl Default for Fake {
             silent: RefCell::default(),
             far: RefCell::default(),
             etcd_runs: Cell::default(),
+            raft_index: Cell::new(1),
+            report_takes: Cell::new(Duration::from_millis(20)),
             asked: RefCell::default(),
             log: RefCell::default(),
             fault: RefCell::default(),
@@ -240,11 +247,14 @@ impl Fake {
 
 impl Hosts for &Fake {
     async fn report(&self, on: &NodeName) -> Seen<HostReport> {
-        sleep(Duration::from_millis(20)).await;
+        sleep(self.report_takes.get()).await;
         match self.answers(on) {
             Ok(()) => Seen::now(HostReport {
                 facts: self.facts.borrow()[on].clone(),
-                etcd: Seen::now(self.etcd_runs.get().then(etcd_view)),
+                etcd: Seen::now(self.etcd_runs.get().then(|| EtcdView {
+                    raft_index: self.raft_index.get(),
+                    ..etcd_view()
+                })),
                 api: Seen::now(None),
             }),
             Err(error) => {

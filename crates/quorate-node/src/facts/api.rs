@@ -22,8 +22,9 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{
-    LISTS_WITHIN, PATIENCE, cluster_dns, conversion_api, no_answer, node_images,
+    PATIENCE, cluster_dns, conversion_api, lists_within, no_answer, node_images,
     objects::{NodesError, config_map, list},
+    overload, patience,
     readyz::readyz_of,
     seen,
 };
@@ -53,7 +54,8 @@ pub(super) async fn look(
             "kube-apiserver.yaml has no --advertise-address",
         ));
     };
-    let looked = timeout(API_WITHIN, async {
+    let within = API_WITHIN + 2 * overload::extra();
+    let looked = timeout(within, async {
         tokio::select! {
             view = view(paths, address, converts.is_some()) => match view {
                 Ok(view) => Seen::now(Some(view)),
@@ -66,7 +68,7 @@ pub(super) async fn look(
         }
     });
     looked.await.unwrap_or_else(|_| {
-        let why = format!("no answer within {} s", API_WITHIN.as_secs());
+        let why = format!("no answer within {} s", within.as_secs());
         Seen::Unknown(Missing::no_answer("the API", why))
     })
 }
@@ -90,7 +92,7 @@ async fn ready(paths: &Paths) -> Result<Option<Client>, ActionError> {
         return Ok(None);
     };
     let client = clients::api(paths, "admin.conf", address)?;
-    let readyz = client.readyz(PATIENCE).await;
+    let readyz = client.readyz(patience()).await;
     if !readyz.map_err(ActionError::kube("/readyz"))?.is_ready() {
         return Ok(None);
     }
@@ -102,7 +104,7 @@ async fn ready(paths: &Paths) -> Result<Option<Client>, ActionError> {
 async fn behind_a_learner(paths: &Paths) {
     let learner = match clients::etcd(paths, clients::LOCAL_ETCD) {
         Ok(client) => client
-            .status(PATIENCE)
+            .status(patience())
             .await
             .is_ok_and(|status| status.is_learner),
         Err(_) => false,
@@ -116,8 +118,8 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
     // Use a client certificate: after an anonymous request over HTTP/2, the API server responds and closes the connection.
     let client = clients::api(paths, "admin.conf", address)?;
     let (readyz, version) = tokio::join!(
-        Box::pin(client.readyz(PATIENCE)),
-        Box::pin(client.get("/version", PATIENCE)),
+        Box::pin(client.readyz(patience())),
+        Box::pin(client.get("/version", patience())),
     );
     let readyz = readyz_of(readyz.map_err(ActionError::kube("/readyz"))?);
     let version = version.map_err(ActionError::kube("/version"))?;
@@ -234,6 +236,7 @@ async fn administrator(
     client: Client,
     address: SocketAddr,
 ) -> Result<Client, ActionError> {
+    // Its limit is never extended: the observation continues without a response.
     let forbidden = match client.get("/api/v1/namespaces/kube-system", PATIENCE).await {
         Err(err) => matches!(err.reason(), Some(Reason::Forbidden)),
         Ok(_) => false,
@@ -257,7 +260,7 @@ fn waits<T>(readyz: &Readyz) -> Seen<T> {
 /// [`NodesError`].
 pub(crate) async fn nodes(client: &Client) -> Result<BTreeMap<NodeName, Node>, NodesError> {
     let mut nodes = Ok(BTreeMap::new());
-    let listing = Listing::of("/api/v1/nodes", LISTS_WITHIN);
+    let listing = Listing::of("/api/v1/nodes", lists_within());
     let take_in = |object| {
         let node = node(&object);
         if let Ok(known) = &mut nodes {
@@ -274,7 +277,7 @@ pub(crate) async fn nodes(client: &Client) -> Result<BTreeMap<NodeName, Node>, N
 /// All Node objects, with the time since each kubelet renewed its lease.
 async fn nodes_with_leases(client: &Client) -> Result<BTreeMap<NodeName, Node>, NodesError> {
     let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-    let (nodes, leases) = tokio::join!(nodes(client), client.list(path, LISTS_WITHIN));
+    let (nodes, leases) = tokio::join!(nodes(client), client.list(path, lists_within()));
     let (mut nodes, leases) = (nodes?, leases?);
     let now = utc::now_ms();
     for lease in &leases.items {
@@ -331,7 +334,7 @@ fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
 /// Addresses of the endpoints of the `kubernetes` Service.
 pub(crate) async fn endpoints(client: &Client) -> Result<BTreeSet<std::net::IpAddr>, KubeError> {
     let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
-    let slice = present(client.get(path, PATIENCE).await)?.unwrap_or_default();
+    let slice = present(client.get(path, patience()).await)?.unwrap_or_default();
     Ok(list(&slice["endpoints"])
         .flat_map(|endpoint| list(&endpoint["addresses"]))
         .filter_map(|address| address.as_str()?.parse().ok())
@@ -394,7 +397,7 @@ async fn workloads(client: &Client) -> Result<BTreeMap<String, Workload>, KubeEr
             ("deployments", "replicas", "readyReplicas"),
         ] {
             let path = format!("/apis/apps/v1/namespaces/{namespace}/{kind}");
-            for object in client.list(&path, LISTS_WITHIN).await?.items {
+            for object in client.list(&path, lists_within()).await?.items {
                 let name = object["metadata"]["name"].as_str().unwrap_or_default();
                 let count = |field: &str| {
                     let count = object["status"][field].as_u64().unwrap_or_default();
@@ -437,7 +440,7 @@ async fn notes(client: &Client) -> Result<Option<BTreeMap<String, String>>, Kube
 /// IDs of the bootstrap tokens that Quorate created. The rest of each Secret is discarded.
 pub(crate) async fn own_tokens(client: &Client) -> Result<BTreeSet<String>, KubeError> {
     let path = "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io%2Ftoken";
-    let secrets = client.list(path, LISTS_WITHIN).await?;
+    let secrets = client.list(path, lists_within()).await?;
     let text = |value: &Value| {
         let bytes = base64::engine::general_purpose::STANDARD.decode(value.as_str()?);
         String::from_utf8(bytes.ok()?).ok()
@@ -458,7 +461,7 @@ pub(crate) const UPLOADED_CERTS: &str = "/api/v1/namespaces/kube-system/secrets/
 
 /// Whether this Secret exists. Its content is discarded here.
 async fn uploaded_certs(client: &Client) -> Result<bool, KubeError> {
-    Ok(present(client.get(UPLOADED_CERTS, PATIENCE).await)?.is_some())
+    Ok(present(client.get(UPLOADED_CERTS, patience()).await)?.is_some())
 }
 
 #[cfg(test)]

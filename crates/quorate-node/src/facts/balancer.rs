@@ -12,7 +12,7 @@ use quorate_plan::{
 };
 use serde::Deserialize;
 
-use super::{PATIENCE, certificate_digest, no_answer};
+use super::{certificate_digest, no_answer, patience};
 use crate::{
     balancer::{SOCKET, Status, status},
     durable::{self, FileError},
@@ -59,7 +59,7 @@ pub(super) async fn look(paths: &Paths) -> Seen<Option<Balancer>> {
             return Seen::Unknown(no_answer("the balancer's files", &err));
         }
     };
-    let told = match status(&paths.at(&config.admin_socket), PATIENCE).await {
+    let told = match status(&paths.at(&config.admin_socket), patience()).await {
         // Prefer its status to the configuration file: it may not have loaded a new file yet.
         Ok(status) => told(status),
         Err(_) => {

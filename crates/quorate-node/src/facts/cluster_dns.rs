@@ -7,8 +7,9 @@ use quorate_plan::{NodeName, observation::ClusterDns};
 use serde_json::Value;
 
 use super::{
-    LISTS_WITHIN, PATIENCE,
+    lists_within,
     objects::{NodesError, list},
+    patience,
 };
 
 use crate::clients::present;
@@ -29,8 +30,8 @@ const CORDONED: &str = "/api/v1/nodes?fieldSelector=spec.unschedulable%3Dtrue";
 pub(super) async fn look(client: &Client) -> Result<(ClusterDns, Option<u32>), NodesError> {
     let (pods, deployment, cordoned) = tokio::join!(
         Box::pin(dns_pods(client)),
-        Box::pin(client.get(DNS, PATIENCE)),
-        Box::pin(client.list(CORDONED, PATIENCE)),
+        Box::pin(client.get(DNS, patience())),
+        Box::pin(client.list(CORDONED, patience())),
     );
     let (mut all, mut drained) = (BTreeSet::new(), BTreeSet::new());
     for node in cordoned?.items {
@@ -75,7 +76,7 @@ pub(crate) struct DnsPods {
 }
 
 pub(crate) async fn dns_pods(client: &Client) -> Result<DnsPods, NodesError> {
-    let pods = client.list(PODS, LISTS_WITHIN).await?;
+    let pods = client.list(PODS, lists_within()).await?;
     let mut found = DnsPods::default();
     for pod in &pods.items {
         if !pod["metadata"]["deletionTimestamp"].is_null() {

@@ -15,8 +15,8 @@ use quorate_plan::{
 use tokio::time::timeout;
 
 use super::{
-    ETCD_DATA, PATIENCE, began, blocked, blocking, connections, endpoint, homes, in_time,
-    no_answer, pki, plain_http, readyz::readyz_of, seen,
+    ETCD_DATA, SessionCache, began, blocked, blocking, connections, endpoint, homes, in_time,
+    no_answer, patience, pki, plain_http, readyz::readyz_of, seen,
 };
 use crate::{
     clients,
@@ -55,6 +55,7 @@ pub(super) async fn look(
     tools: &Tools,
     look: &Look,
     manifests: &Seen<BTreeMap<String, Manifest>>,
+    session_cache: &SessionCache,
 ) -> Seen<Option<Box<HostConversion>>> {
     let Some(conversion) = &look.conversion else {
         return Seen::now(None);
@@ -77,7 +78,7 @@ pub(super) async fn look(
     let (served, leads, kubeadm, sockets, blocked) = tokio::join!(
         served(paths, manifests),
         leads(paths, tools, look.endpoint.as_ref()),
-        kubeadm(paths, tools),
+        kubeadm(paths, tools, session_cache),
         connections::look(paths, &conversion.watched),
         blocked::look(paths, &conversion.watched),
     );
@@ -166,7 +167,7 @@ async fn served(
     };
     let what = "the served certificate";
     in_time(what, async {
-        match served_digest(paths, address, PATIENCE).await {
+        match served_digest(paths, address, patience()).await {
             Ok(digest) => Seen::now(Some(digest)),
             Err(err) => Seen::Unknown(no_answer(what, &err)),
         }
@@ -195,7 +196,7 @@ async fn leads(paths: &Paths, tools: &Tools, name: Option<&EndpointName>) -> See
     let (Some(name), Some(ca)) = (name, endpoint::authority(paths)) else {
         return Seen::now(None);
     };
-    let resolves = match timeout(PATIENCE, resolve::resolve(paths, tools, &name.host)).await {
+    let resolves = match timeout(patience(), resolve::resolve(paths, tools, &name.host)).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(err)) => return Seen::Unknown(no_answer("the endpoint's name", &err)),
         Err(_) => BTreeSet::new(),
@@ -207,16 +208,23 @@ async fn leads(paths: &Paths, tools: &Tools, name: Option<&EndpointName>) -> See
         Ok(client) => client,
         Err(err) => return Seen::Unknown(no_answer("the endpoint", &err)),
     };
-    Seen::now(client.readyz(PATIENCE).await.ok().map(readyz_of))
+    Seen::now(client.readyz(patience()).await.ok().map(readyz_of))
 }
 
-async fn kubeadm(paths: &Paths, tools: &Tools) -> Seen<Option<String>> {
+async fn kubeadm(
+    paths: &Paths,
+    tools: &Tools,
+    session_cache: &SessionCache,
+) -> Seen<Option<String>> {
     // kubeadm's version does not matter on a worker, and starting kubeadm takes longer than collecting all other facts.
     if !paths.manifest("kube-apiserver").exists() {
         return Seen::now(None);
     }
-    let version = Command::new("kubeadm", PATIENCE).args(["version", "-o", "short"]);
-    match tools.run(version).await.and_then(|out| out.text()) {
+    let ask = || async {
+        let version = Command::new("kubeadm", patience()).args(["version", "-o", "short"]);
+        tools.run(version).await.and_then(|out| out.text())
+    };
+    match session_cache.kubeadm.get_or_try_init(ask).await {
         Ok(text) => {
             let version = text.trim();
             Seen::now(Some(shown::line(
@@ -237,7 +245,7 @@ async fn kubeadm(paths: &Paths, tools: &Tools) -> Seen<Option<String>> {
 
 async fn proxy_is_well() -> bool {
     let asked = plain_http::get(PROXY_HEALTH, "/healthz", PROXY_ANSWER_BYTES_MAX);
-    matches!(timeout(PATIENCE, asked).await, Ok(Ok(_)))
+    matches!(timeout(patience(), asked).await, Ok(Ok(_)))
 }
 
 #[cfg(test)]

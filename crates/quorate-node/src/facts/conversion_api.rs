@@ -14,9 +14,9 @@ use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::{
-    LISTS_WITHIN, PATIENCE,
+    lists_within,
     objects::{config_map, list},
-    seen, server_of, stored,
+    patience, seen, server_of, stored,
 };
 use crate::{paths::Paths, shown, utc};
 
@@ -49,7 +49,7 @@ pub(super) async fn look(client: &Client) -> ApiConversion {
 
 /// Labels and taints that operators have added to control-plane nodes.
 async fn marks(client: &Client) -> Result<BTreeMap<String, BTreeSet<String>>, KubeError> {
-    let nodes = client.list(CONTROL_PLANE, PATIENCE).await?;
+    let nodes = client.list(CONTROL_PLANE, patience()).await?;
     Ok(nodes.items.iter().filter_map(marks_of).collect())
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn address_search(
 pub(crate) async fn unsigned(client: &Client) -> Result<BTreeSet<String>, KubeError> {
     let (map, secrets) = tokio::join!(
         config_map(client, "kube-public", "cluster-info"),
-        client.list(TOKENS, LISTS_WITHIN)
+        client.list(TOKENS, lists_within())
     );
     let (Some(map), secrets) = (map?, secrets?) else {
         return Ok(BTreeSet::new());

@@ -17,7 +17,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{PATIENCE, in_time, readyz::readyz_of};
+use super::{in_time, patience, readyz::readyz_of};
 use crate::{clients, command::Tools, hosts_file, paths::Paths, random, resolve};
 
 /// A name that every cluster DNS can resolve.
@@ -40,7 +40,7 @@ pub(super) async fn look(
     let Some(endpoint) = endpoint else {
         return Seen::now(None);
     };
-    let resolves = match timeout(PATIENCE, resolve::resolve(paths, tools, &endpoint.host)).await {
+    let resolves = match timeout(patience(), resolve::resolve(paths, tools, &endpoint.host)).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(err)) => return Seen::Unknown(super::no_answer("the endpoint's name", &err)),
         // If the resolver does not respond, the name has no addresses.
@@ -79,7 +79,7 @@ pub(super) fn authority(paths: &Paths) -> Option<PathBuf> {
 async fn answer(paths: &Paths, endpoint: &EndpointName, address: IpAddr) -> EndpointAnswer {
     let address = SocketAddr::new(address, endpoint.port);
     let Some(ca) = authority(paths) else {
-        return match timeout(PATIENCE, TcpStream::connect(address)).await {
+        return match timeout(patience(), TcpStream::connect(address)).await {
             Ok(Ok(_)) => EndpointAnswer::Unverified,
             Ok(Err(_)) | Err(_) => EndpointAnswer::Nobody,
         };
@@ -89,12 +89,12 @@ async fn answer(paths: &Paths, endpoint: &EndpointName, address: IpAddr) -> Endp
     };
     // A load balancer may close a connection because it is just stopping. Connect again immediately, as every client does.
     let asked = async {
-        match client.readyz(PATIENCE).await {
+        match client.readyz(patience()).await {
             Ok(readyz) => Ok(readyz),
-            Err(_) => client.readyz(PATIENCE).await,
+            Err(_) => client.readyz(patience()).await,
         }
     };
-    match timeout(PATIENCE, asked).await {
+    match timeout(patience(), asked).await {
         Ok(Ok(readyz)) => EndpointAnswer::Apiserver(readyz_of(readyz)),
         Ok(Err(_)) | Err(_) => EndpointAnswer::Nobody,
     }

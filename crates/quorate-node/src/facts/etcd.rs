@@ -8,7 +8,7 @@ use quorate_plan::{
     observation::{EtcdView, Manifest, Member},
 };
 
-use super::{PATIENCE, metrics, no_answer, session_cache::SessionCache};
+use super::{metrics, no_answer, patience, session_cache::SessionCache};
 use crate::{clients, paths::Paths, shown};
 
 pub(super) async fn look(
@@ -58,10 +58,10 @@ pub(crate) async fn counted(
 /// If the member does not report its own status. Missing lists and alarms are only marked as unknown in the view.
 pub(crate) async fn view(client: &Client) -> Result<EtcdView, EtcdError> {
     let (status, agreed, own, alarms) = tokio::join!(
-        client.status(PATIENCE),
-        client.members(true, PATIENCE),
-        client.members(false, PATIENCE),
-        client.alarms(PATIENCE),
+        client.status(patience()),
+        client.members(true, patience()),
+        client.members(false, patience()),
+        client.alarms(patience()),
     );
     let status = status?;
     let linearizable = agreed.is_ok();

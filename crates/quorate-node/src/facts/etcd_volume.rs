@@ -24,7 +24,7 @@ use quorate_plan::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{ETCD_DATA, PATIENCE, in_time};
+use super::{ETCD_DATA, in_time, patience};
 use crate::{
     command::{Command, Tools},
     durable::{self, FileError},
@@ -121,7 +121,7 @@ pub(super) async fn look(
         return Seen::now(None);
     };
     in_time(WHAT, async {
-        match view(paths, tools, device, PATIENCE).await {
+        match view(paths, tools, device, patience()).await {
             Ok(volume) => Seen::now(Some(volume)),
             Err(err) => {
                 let why = shown::line(&shown::chain(&err));
@@ -330,7 +330,7 @@ mod tests {
         let machine = testing::machine();
         let device = EtcdDevice::of_ebs("vol-0123456789abcdef0");
         let tools = Tools::default();
-        let seen = view(&machine.paths, &tools, &device, PATIENCE)
+        let seen = view(&machine.paths, &tools, &device, patience())
             .await
             .unwrap();
         assert_eq!(seen.content, VolumeContent::Absent);
@@ -340,7 +340,7 @@ mod tests {
         );
         machine.write("/dev/xvdf", "a file");
         machine.write("/var/lib/etcd/member/wal/0.wal", "x");
-        let seen = view(&machine.paths, &tools, &device, PATIENCE)
+        let seen = view(&machine.paths, &tools, &device, patience())
             .await
             .unwrap();
         assert_eq!(seen.device, "/dev/xvdf");

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use quorate_plan::{MemberId, Missing, Seen, guard::FSYNCS_MIN, observation::Manifest};
 use tokio::time::timeout;
 
-use super::{PATIENCE, plain_http, session_cache::Counted};
+use super::{patience, plain_http, session_cache::Counted};
 use crate::shown;
 
 /// Maximum size of a response that is read, in bytes. etcd's responses have less than 300 KiB.
@@ -53,14 +53,14 @@ pub(super) async fn look(manifests: &BTreeMap<String, Manifest>) -> Metrics {
             "etcd.yaml has no http address in --listen-metrics-urls",
         ));
     };
-    let text = match timeout(PATIENCE, get(address)).await {
+    let text = match timeout(patience(), get(address)).await {
         Ok(Ok(text)) => text,
         Ok(Err(err)) => {
             let why = shown::line(&err.to_string());
             return missing(Missing::no_answer("etcd's metrics", why));
         }
         Err(_) => {
-            let why = format!("no answer within {} s", PATIENCE.as_secs());
+            let why = format!("no answer within {} s", patience().as_secs());
             return missing(Missing::no_answer("etcd's metrics", why));
         }
     };
@@ -83,7 +83,7 @@ pub(super) async fn look(manifests: &BTreeMap<String, Manifest>) -> Metrics {
 /// The index of the last log entry that the member has applied. It is 0 for a new member that has not received data yet. `None`: the member knows no
 /// leader, or does not respond.
 pub(crate) async fn applied(address: SocketAddr) -> Option<u64> {
-    let text = timeout(PATIENCE, get(address)).await.ok()?.ok()?;
+    let text = timeout(patience(), get(address)).await.ok()?.ok()?;
     let value = |name| samples(&text, name).next().map(|(_, value)| value);
     #[expect(
         clippy::cast_possible_truncation,

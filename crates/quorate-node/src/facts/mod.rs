@@ -26,6 +26,7 @@ mod metrics;
 mod node_images;
 mod objects;
 mod outdated;
+mod overload;
 mod pki;
 mod plain_http;
 mod ports;
@@ -36,7 +37,11 @@ mod start_time;
 pub(crate) mod static_pods;
 mod stored;
 
-use std::{collections::BTreeMap, future::Future, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    time::{Duration, Instant},
+};
 
 use quorate_plan::{
     Missing, Seen,
@@ -88,7 +93,7 @@ pub(crate) use runtime::{
 };
 pub(crate) use session_cache::SessionCache;
 
-/// Time limit for a response from another process. Normal responses take milliseconds, and a component that needs longer than this is not reliable.
+/// Time limit for a response from another process. Normal responses take milliseconds.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Time limit for files. Reading them takes milliseconds, but has to wait under heavy load.
@@ -96,9 +101,32 @@ const FILES_WITHIN: Duration = Duration::from_secs(5);
 /// Time limit for a list from the API. Lists grow with the cluster.
 pub(crate) const LISTS_WITHIN: Duration = Duration::from_secs(6);
 
+/// [`PATIENCE`], or more in an observation of an overloaded control plane.
+pub(crate) fn patience() -> Duration {
+    PATIENCE + overload::extra()
+}
+
+/// [`LISTS_WITHIN`], or more in an observation of an overloaded control plane.
+fn lists_within() -> Duration {
+    LISTS_WITHIN + overload::extra()
+}
+
 /// Collects everything about this host. `binary` is the hash of the running binary. `session_cache` has what earlier observations of the same session have
 /// recorded.
 pub(crate) async fn report(
+    paths: &Paths,
+    look: &Look,
+    binary: &str,
+    session_cache: &SessionCache,
+) -> HostReport {
+    let collected = Box::pin(collect(paths, look, binary, session_cache));
+    session_cache
+        .overload
+        .scope(Instant::now(), collected)
+        .await
+}
+
+async fn collect(
     paths: &Paths,
     look: &Look,
     binary: &str,
@@ -113,6 +141,19 @@ pub(crate) async fn report(
         manifests::known(&pods, &["etcd"]),
         manifests::known(&pods, &["kube-apiserver"]),
     );
+    let control_plane = async {
+        let began = Instant::now();
+        let (etcd, api) = tokio::join!(
+            Box::pin(etcd::look(paths, &with_etcd, session_cache)),
+            Box::pin(api::look(paths, &with_api, look.conversion.as_ref())),
+        );
+        let member = etcd.get().ok().and_then(Option::as_ref);
+        let has_leader = member.map(|member| member.leader.is_some());
+        session_cache
+            .overload
+            .note(began.elapsed(), has_leader, Instant::now());
+        (etcd, api)
+    };
     let (
         files,
         etcd_volume,
@@ -121,8 +162,7 @@ pub(crate) async fn report(
         booting,
         endpoint,
         dns,
-        etcd,
-        api,
+        (etcd, api),
         balancer,
         conversion,
         old_address,
@@ -142,10 +182,15 @@ pub(crate) async fn report(
         runtime::booting(&tools),
         Box::pin(endpoint::look(paths, &tools, look.endpoint.as_ref())),
         endpoint::dns(paths, look.dns),
-        Box::pin(etcd::look(paths, &with_etcd, session_cache)),
-        Box::pin(api::look(paths, &with_api, look.conversion.as_ref())),
+        control_plane,
         balancer::look(paths),
-        Box::pin(conversion::look(paths, &tools, look, &manifests)),
+        Box::pin(conversion::look(
+            paths,
+            &tools,
+            look,
+            &manifests,
+            session_cache
+        )),
         old_address::look(paths, &tools),
         shared_address::look(paths, &tools),
         Box::pin(static_pods::look(paths, &tools, &manifests)),
@@ -235,6 +280,7 @@ pub(crate) async fn report_for_planning(
     let stored = async {
         let conversion = look.conversion.as_ref()?;
         let address_search = Box::pin(api::address_search(paths, conversion));
+        let address_search = session_cache.overload.scope(Instant::now(), address_search);
         Some(
             session_cache
                 .address_search
@@ -444,13 +490,13 @@ async fn blocking<T: Send + 'static, E: std::error::Error + 'static>(
     }
 }
 
-/// Runs `look` for at most [`PATIENCE`].
+/// Runs `look` for at most [`patience`].
 async fn in_time<T>(what: &str, look: impl Future<Output = Seen<T>>) -> Seen<T> {
-    match timeout(PATIENCE, look).await {
+    match timeout(patience(), look).await {
         Ok(seen) => seen,
         Err(_) => Seen::Unknown(Missing::no_answer(
             what,
-            format!("no answer within {} s", PATIENCE.as_secs()),
+            format!("no answer within {} s", patience().as_secs()),
         )),
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_kube::{Client, KubeError};
 use serde_json::Value;
 
-use super::{LISTS_WITHIN, PATIENCE, cluster_dns::DNS, objects::list};
+use super::{cluster_dns::DNS, lists_within, objects::list, patience};
 use crate::shown;
 
 /// All DaemonSets.
@@ -26,9 +26,9 @@ const NEW_NAME: &str = "a new node";
 
 pub(super) async fn look(client: &Client) -> Result<BTreeSet<String>, KubeError> {
     let (daemonsets, nodes, dns) = tokio::join!(
-        client.list(DAEMONSETS, LISTS_WITHIN),
-        client.list(CONTROL_PLANE, PATIENCE),
-        client.get(DNS, PATIENCE),
+        client.list(DAEMONSETS, lists_within()),
+        client.list(CONTROL_PLANE, patience()),
+        client.get(DNS, patience()),
     );
     let (daemonsets, nodes, dns) = (daemonsets?, nodes?, crate::clients::present(dns)?);
     let nodes: Vec<Labels> = nodes.items.iter().map(Labels::of).collect();

@@ -4,7 +4,7 @@ use quorate_kube::{Client, KubeError};
 use quorate_plan::name::NameError;
 use serde_json::Value;
 
-use super::PATIENCE;
+use super::patience;
 use crate::clients::present;
 
 /// Why a cluster's nodes are unknown.
@@ -31,5 +31,5 @@ pub(super) async fn config_map(
     name: &str,
 ) -> Result<Option<Value>, KubeError> {
     let path = format!("/api/v1/namespaces/{namespace}/configmaps/{name}");
-    present(client.get(&path, PATIENCE).await)
+    present(client.get(&path, patience()).await)
 }

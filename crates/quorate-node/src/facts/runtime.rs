@@ -17,7 +17,7 @@ use quorate_plan::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{PATIENCE, SessionCache, in_time, no_answer};
+use super::{SessionCache, in_time, no_answer, patience};
 use crate::{
     command::{Command, CommandError, Tools, installed},
     durable::{self, FileError},
@@ -234,7 +234,7 @@ pub(super) async fn images(paths: &Paths, tools: &Tools) -> Seen<BTreeSet<String
     }
     in_time("images", async {
         // Only pinned images count, because the kubelet may remove any other image at any moment.
-        match list_images(tools, true, PATIENCE).await {
+        match list_images(tools, true, patience()).await {
             Ok(images) => Seen::now(images),
             Err(err) => Seen::Unknown(no_answer("images", &err)),
         }
@@ -268,7 +268,7 @@ pub(crate) async fn list_images(
 
 pub(super) async fn units(tools: &Tools) -> Seen<BTreeMap<String, Unit>> {
     in_time("units", async {
-        let show = Command::new("systemctl", PATIENCE)
+        let show = Command::new("systemctl", patience())
             .arg("show")
             .arg("--property=Id,LoadState,ActiveState,SubState,UnitFileState")
             .args(UNITS.map(|unit| format!("{unit}.service")));
@@ -283,7 +283,7 @@ pub(super) async fn units(tools: &Tools) -> Seen<BTreeMap<String, Unit>> {
 /// Whether systemd is still starting units after a boot.
 pub(super) async fn booting(tools: &Tools) -> Seen<bool> {
     in_time("systemd's state", async {
-        let show = Command::new("systemctl", PATIENCE).args(["show", "--property=SystemState"]);
+        let show = Command::new("systemctl", patience()).args(["show", "--property=SystemState"]);
         match tools.run(show).await.and_then(|out| out.text()) {
             Ok(text) => Seen::now(boots(&text)),
             Err(err) => Seen::Unknown(no_answer("systemd's state", &err)),

@@ -12,7 +12,7 @@ use std::{
 
 use quorate_plan::{MemberId, Missing, Seen};
 
-use super::stored::AddressSearch;
+use super::{overload::Overload, stored::AddressSearch};
 
 /// A follower is inactive if the leader has received nothing from it for this long. That is fifty heartbeats, and five times etcd's election timeout.
 const SILENT_MAX: Duration = Duration::from_secs(5);
@@ -34,6 +34,10 @@ pub(crate) struct SessionCache {
     pub(super) address_search: AddressSearch,
     /// The version of containerd on a control-plane node that another tool installed.
     pub(super) containerd: tokio::sync::OnceCell<String>,
+    /// The version of kubeadm on a control-plane node. A conversion does not change it.
+    pub(super) kubeadm: tokio::sync::OnceCell<String>,
+    /// Whether the control plane gets more time to respond.
+    pub(super) overload: Overload,
 }
 
 #[derive(Debug)]

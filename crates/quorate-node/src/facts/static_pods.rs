@@ -20,7 +20,7 @@ use quorate_plan::{
 };
 use tokio::{net::TcpStream, time::timeout};
 
-use super::PATIENCE;
+use super::patience;
 use crate::{
     clients,
     command::{Command, Tools},
@@ -140,14 +140,14 @@ async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> S
     let seen = match probe {
         Probe::Connects(None) => "its manifest has no address to check".to_owned(),
         Probe::Connects(Some(address)) => {
-            match timeout(PATIENCE, TcpStream::connect(address)).await {
+            match timeout(patience(), TcpStream::connect(address)).await {
                 Ok(Ok(_)) => return StaticPod::Running,
                 Ok(Err(err)) => format!("{address}: {err}"),
-                Err(_) => format!("{address}: no answer within {} s", PATIENCE.as_secs()),
+                Err(_) => format!("{address}: no answer within {} s", patience().as_secs()),
             }
         }
         Probe::Healthz(Err(error)) => return StaticPod::Failing { error },
-        Probe::Healthz(Ok(address)) => match quorate_kube::healthz(address, PATIENCE).await {
+        Probe::Healthz(Ok(address)) => match quorate_kube::healthz(address, patience()).await {
             // The component runs, even if it rejects anonymous requests.
             Ok(status) if status < 500 => return StaticPod::Running,
             Ok(status) => {

@@ -1,0 +1,44 @@
+//! Recognises a cluster that is slow but makes progress, so that a run waits longer for it. Start at [`Overload::note`].
+
+use std::time::Duration;
+
+use quorate_plan::Observation;
+use tokio::time::Instant;
+
+use crate::pace;
+
+/// The signs of overload during one wait for missing information.
+#[derive(Debug, Default)]
+pub(crate) struct Overload {
+    /// The highest Raft index that a member has reported.
+    index: Option<u64>,
+    /// When the cluster was last slow and made progress.
+    at: Option<Instant>,
+}
+
+impl Overload {
+    /// Records an attempt that lacked information. It shows overload if it was slow although every host responded, and etcd has committed more.
+    pub(crate) fn note(&mut self, seen: &Observation, took: Duration) {
+        let members = seen
+            .etcd
+            .values()
+            .filter_map(|one| one.get().ok()?.as_ref());
+        let index = members.map(|member| member.raft_index).max();
+        let has_advanced = self.index.is_some() && index > self.index;
+        self.index = self.index.max(index);
+        let all_respond = seen.hosts.values().all(|host| host.get().is_ok());
+        if has_advanced && all_respond && took >= pace::SLOW_MIN {
+            self.at = Some(Instant::now());
+        }
+    }
+
+    /// How long to wait, if `usual` is the limit without overload. Short limits are for causes that load does not explain.
+    pub(crate) fn patience(&self, usual: Duration) -> Duration {
+        let lasts = self.at.is_some_and(|at| at.elapsed() < pace::SETTLING_MAX);
+        if lasts && usual >= pace::SETTLING_MAX {
+            usual.max(pace::OVERLOAD_MAX)
+        } else {
+            usual
+        }
+    }
+}

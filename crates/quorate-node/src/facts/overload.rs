@@ -1,0 +1,84 @@
+//! Gives a control plane that is slow, but works, more time to respond. Start at [`Overload::scope`].
+//!
+//! The first observation of a session has the normal time limits. If etcd or the API server is slow while etcd has a leader, the following ones
+//! have longer limits. That costs nothing once responses are fast again. A member that hangs or has lost its quorum never causes longer limits.
+
+use std::{
+    future::Future,
+    sync::Mutex,
+    time::{Duration, Instant},
+};
+
+use super::PATIENCE;
+
+/// What is added to a time limit. With it, an observation still ends before the operator's machine gives up on the host.
+const EXTENSION: Duration = Duration::from_secs(4);
+
+/// How long the longer limits apply after a slow observation.
+const LASTS: Duration = Duration::from_secs(60);
+
+tokio::task_local! {
+    static EXTRA: Duration;
+}
+
+/// What the current observation adds to its time limits. Zero outside of one.
+pub(super) fn extra() -> Duration {
+    EXTRA.try_with(|extra| *extra).unwrap_or_default()
+}
+
+/// When this host's control plane was last found to be slow.
+#[derive(Debug, Default)]
+pub(super) struct Overload(Mutex<Option<Instant>>);
+
+impl Overload {
+    /// Runs `look` with the time limits that apply now.
+    pub(super) fn scope<F: Future>(
+        &self,
+        now: Instant,
+        look: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let slow_at = *self.0.lock().expect("the mutex is not poisoned");
+        let lasts = slow_at.is_some_and(|at| now.saturating_duration_since(at) < LASTS);
+        let extra = if lasts { EXTENSION } else { Duration::ZERO };
+        EXTRA.scope(extra, look)
+    }
+
+    /// Records how long etcd and the API server took. `has_leader` is `None` if no etcd member responded.
+    pub(super) fn note(&self, took: Duration, has_leader: Option<bool>, now: Instant) {
+        let mut slow_at = self.0.lock().expect("the mutex is not poisoned");
+        match has_leader {
+            Some(true) if took >= PATIENCE => *slow_at = Some(now),
+            Some(false) => *slow_at = None,
+            Some(true) | None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::patience;
+
+    #[tokio::test]
+    async fn only_a_slow_control_plane_with_a_leader_gets_more_time() {
+        let overload = Overload::default();
+        let begin = Instant::now();
+        for (at_s, took_s, has_leader, expected_s) in [
+            (0, 1, Some(true), 2),
+            (1, 2, None, 2),
+            (2, 2, Some(false), 2),
+            (3, 2, Some(true), 6),
+            (4, 0, Some(true), 6),
+            (62, 6, None, 6),
+            (63, 6, None, 2),
+            (64, 3, Some(true), 6),
+            (65, 6, Some(false), 2),
+        ] {
+            let now = begin + Duration::from_secs(at_s);
+            overload.note(Duration::from_secs(took_s), has_leader, now);
+            let limit = overload.scope(now, async { patience() }).await;
+            assert_eq!(limit.as_secs(), expected_s, "at {at_s} s");
+            assert_eq!(patience(), PATIENCE);
+        }
+    }
+}
