@@ -35,7 +35,7 @@ pub trait Hosts {
     /// Reads all facts of a host in one round trip. The implementation sets the time limit.
     async fn report(&self, on: &NodeName) -> Seen<HostReport>;
 
-    /// Returns the images that the question asks for, each with the cause. The implementation sets the time limit.
+    /// Returns the images that the question asks for, each with the cause or its ID. The implementation sets the time limit.
     async fn ask_about_images(
         &self,
         on: &NodeName,

@@ -1,7 +1,7 @@
 //! Pulls images like the kubelet: through containerd's image service, with its mirrors, credentials and proxies. Start at [`pull_images`].
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
     path::{Path, PathBuf},
     pin::Pin,
@@ -14,7 +14,7 @@ use tokio::{net::UnixStream, time::timeout};
 use tonic::{
     Code, Status,
     codegen::{Service, http},
-    transport::{Channel, Endpoint},
+    transport::Endpoint,
 };
 
 use crate::{
@@ -30,8 +30,9 @@ const PULL_MAX: Duration = Duration::from_secs(600);
 /// Time limit for the list of containerd's images.
 const LIST_MAX: Duration = Duration::from_secs(30);
 
-/// The method of the container runtime interface.
+/// Methods of the container runtime interface.
 const PULL_IMAGE: &str = "/runtime.v1.ImageService/PullImage";
+const IMAGE_STATUS: &str = "/runtime.v1.ImageService/ImageStatus";
 
 /// `runtime.v1.ImageSpec`, with the fields that are used.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,9 +41,9 @@ struct ImageSpec {
     image: String,
 }
 
-/// `runtime.v1.PullImageRequest`.
+/// `runtime.v1.PullImageRequest` and `runtime.v1.ImageStatusRequest`, which begin with the same field.
 #[derive(Clone, PartialEq, prost::Message)]
-struct PullImageRequest {
+struct ImageRequest {
     #[prost(message, optional, tag = "1")]
     image: Option<ImageSpec>,
 }
@@ -52,6 +53,20 @@ struct PullImageRequest {
 struct PullImageResponse {
     #[prost(string, tag = "1")]
     image_ref: String,
+}
+
+/// `runtime.v1.ImageStatusResponse`. It has no image if containerd has none of that name.
+#[derive(Clone, PartialEq, prost::Message)]
+struct ImageStatusResponse {
+    #[prost(message, optional, tag = "1")]
+    image: Option<Image>,
+}
+
+/// `runtime.v1.Image`, with the fields that are used.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Image {
+    #[prost(string, tag = "1")]
+    id: String,
 }
 
 /// Pulls the images that containerd does not have, and writes a line for each: `have IMAGE`, or `lacks IMAGE WHY`.
@@ -109,12 +124,9 @@ fn registry(image: &str) -> &str {
 }
 
 pub(crate) async fn pull(socket: &Path, image: &str) -> Result<(), Status> {
-    let channel = Endpoint::from_static("http://containerd")
-        .connect_with_connector(Socket(socket.to_owned()))
-        .await
-        .map_err(|error| Status::unavailable(shown::chain(&error)))?;
-    match timeout(PULL_MAX, ask(channel, image)).await {
-        Ok(answer) => answer,
+    let pulled = ask::<PullImageResponse>(socket, PULL_IMAGE, image);
+    match timeout(PULL_MAX, pulled).await {
+        Ok(answer) => answer.map(drop),
         Err(_) => Err(Status::deadline_exceeded(format!(
             "it was not pulled within {} s",
             PULL_MAX.as_secs()
@@ -122,7 +134,39 @@ pub(crate) async fn pull(socket: &Path, image: &str) -> Result<(), Status> {
     }
 }
 
-async fn ask(channel: Channel, image: &str) -> Result<(), Status> {
+/// The IDs of those images that containerd has.
+pub(crate) async fn ids(
+    socket: &Path,
+    images: BTreeSet<String>,
+) -> Result<BTreeMap<String, String>, Status> {
+    let all = async {
+        let mut ids = BTreeMap::new();
+        for image in images {
+            let status: ImageStatusResponse = ask(socket, IMAGE_STATUS, &image).await?;
+            if let Some(found) = status.image {
+                ids.insert(image, shown::line(&found.id));
+            }
+        }
+        Ok::<_, Status>(ids)
+    };
+    match timeout(LIST_MAX, all).await {
+        Ok(answer) => answer,
+        Err(_) => Err(Status::deadline_exceeded(format!(
+            "no answer within {} s",
+            LIST_MAX.as_secs()
+        ))),
+    }
+}
+
+async fn ask<R: prost::Message + Default + 'static>(
+    socket: &Path,
+    method: &'static str,
+    image: &str,
+) -> Result<R, Status> {
+    let channel = Endpoint::from_static("http://containerd")
+        .connect_with_connector(Socket(socket.to_owned()))
+        .await
+        .map_err(|error| Status::unavailable(shown::chain(&error)))?;
     let mut grpc = tonic::client::Grpc::new(channel);
     grpc.ready()
         .await
@@ -130,10 +174,11 @@ async fn ask(channel: Channel, image: &str) -> Result<(), Status> {
     let spec = ImageSpec {
         image: image.to_owned(),
     };
-    let request = tonic::Request::new(PullImageRequest { image: Some(spec) });
-    let codec = tonic_prost::ProstCodec::<PullImageRequest, PullImageResponse>::default();
-    let path = http::uri::PathAndQuery::from_static(PULL_IMAGE);
-    grpc.unary(request, path, codec).await.map(drop)
+    let request = tonic::Request::new(ImageRequest { image: Some(spec) });
+    let codec = tonic_prost::ProstCodec::<ImageRequest, R>::default();
+    let path = http::uri::PathAndQuery::from_static(method);
+    let response = grpc.unary(request, path, codec).await?;
+    Ok(response.into_inner())
 }
 
 /// Connects to containerd's socket, whatever the requested URI.

@@ -1,8 +1,10 @@
 //! Answers questions about images without changing the host, which need not have containerd yet. Start at [`answer`].
 //!
-//! A pull certainly fails if every server that containerd would try is unreachable, or answers that it does not have the image. Any other result
-//! leaves it open: a request for credentials, a redirect, a certificate that only containerd's settings make valid. No credentials of a registry are sent.
+//! A pull certainly fails if every server that containerd would try is unreachable, does not have the image, or requires credentials that
+//! containerd lacks. Any other result leaves it open: a redirect, a certificate that only containerd's settings make valid.
+//! No credentials of a registry are sent.
 
+mod login;
 mod settings;
 
 use std::{
@@ -24,7 +26,7 @@ use crate::{
     facts::{CONTAINERD, list_images},
     hosts_file,
     paths::Paths,
-    shown,
+    pull, shown,
 };
 use settings::Settings;
 
@@ -41,7 +43,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json, \
                          application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, */*";
 
-/// The images that the question asks for, each with the cause.
+/// The images that the question asks for, each with the cause or its ID.
 pub(crate) async fn answer(
     paths: &Paths,
     question: ImageQuestion,
@@ -49,6 +51,16 @@ pub(crate) async fn answer(
     let tools = Tools::default();
     match question {
         ImageQuestion::Absent(images) => absent(paths, &tools, images).await,
+        ImageQuestion::Ids(images) => {
+            let ids = pull::ids(&paths.at(CONTAINERD), images).await;
+            ids.map_err(|status| {
+                ActionError::unexpected(
+                    "the IDs of containerd's images",
+                    shown::line(status.message()),
+                    "look at `journalctl -u containerd`",
+                )
+            })
+        }
         ImageQuestion::Unpullable {
             images,
             mirrors,
@@ -94,7 +106,7 @@ async fn unpullable(
     );
     let causes = images.iter().map(|image| async move {
         let urls = settings.manifest_urls(paths, image)?;
-        let causes = join_all(urls.iter().map(|url| fails(http, url))).await;
+        let causes = join_all(urls.iter().map(|url| fails(http, settings, url))).await;
         let causes: Vec<String> = causes.into_iter().collect::<Option<_>>()?;
         Some((image.clone(), causes.join("; ")))
     });
@@ -102,12 +114,18 @@ async fn unpullable(
 }
 
 /// Why this URL certainly provides no manifest. `None`: it may.
-async fn fails(http: &Http, url: &str) -> Option<String> {
+async fn fails(http: &Http, settings: &Settings, url: &str) -> Option<String> {
     let uri = quorate_http::address(url).ok()?;
     let server = quorate_http::server(&uri);
     let request = Request::head(uri).header(ACCEPT, MANIFESTS);
     let request = request.body(Vec::new().into()).ok()?;
     match http.ask(request, CONNECT_WITHIN, ANSWER_WITHIN).await {
+        Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED && !settings.may_log_in => {
+            let is_required = login::is_required(http, url, &answer).await?;
+            is_required.then(|| {
+                format!("{server} requires credentials or does not have it, and Quorate uses no imagePullSecrets")
+            })
+        }
         Ok(answer) => (answer.status() == StatusCode::NOT_FOUND)
             .then(|| format!("{server} does not have it (404)")),
         Err(error @ HttpError::Unreachable { .. }) => {
@@ -228,6 +246,65 @@ mod tests {
             let request = served.await.unwrap();
             let expected = format!("HEAD /v2/a/b/manifests/1?ns={registry} HTTP/1.1");
             assert!(request.starts_with(&expected), "{request}");
+        }
+    }
+
+    /// A registry that issues tokens itself. It answers the request for a token, and the one with the token, with these statuses.
+    async fn with_login(scheme: &'static str, statuses: [u16; 2]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let challenge = format!(
+            r#"{scheme} realm="http://{address}/token",service="My registry",scope="repository:a/b:pull""#
+        );
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut request = String::new();
+                while !request.ends_with("\r\n\r\n") {
+                    request.push(stream.read_u8().await.unwrap().into());
+                }
+                let for_token = "GET /token?service=My%20registry&scope=repository:a/b:pull ";
+                let (status, body) = if request.starts_with(for_token) {
+                    (statuses[0], r#"{"token":"t"}"#)
+                } else if request.contains(": Bearer t\r\n") {
+                    (statuses[1], "")
+                } else {
+                    (401, "")
+                };
+                let length = body.len();
+                let response = format!(
+                    "HTTP/1.1 {status} X\r\nwww-authenticate: {challenge}\r\ncontent-length: {length}\r\n\r\n{body}"
+                );
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn a_private_image_needs_credentials_in_containerd() {
+        let (registry, _socket) = closed();
+        let own = "[plugins.cri.registry.configs.'r.test'.auth]\nusername = 'me'\n";
+        let default = "imports = ['/etc/containerd/conf.d/*.toml']\n";
+        for (scheme, statuses, config, is_certain) in [
+            ("Bearer", [200, 200], "", false),
+            ("Bearer", [200, 429], "", false),
+            ("Bearer", [200, 401], "", true),
+            ("Bearer", [403, 200], default, true),
+            ("Basic", [200, 200], "", true),
+            ("Basic", [200, 200], own, false),
+            ("Basic", [200, 200], "imports = ['more.toml']", false),
+        ] {
+            let machine = testing::machine();
+            machine.write("/etc/containerd/config.toml", config);
+            let mirror = with_login(scheme, statuses).await;
+            let mirrors = [(registry.clone(), format!("http://{mirror}"))].into();
+            let cause = cause(&machine, mirrors, &format!("{registry}/a/b:1")).await;
+            assert_eq!(
+                cause.is_some(),
+                is_certain,
+                "{scheme} {statuses:?} {config}"
+            );
+            assert!(cause.is_none_or(|cause| cause.contains("requires credentials")));
         }
     }
 

@@ -71,6 +71,9 @@ pub enum BackupLine {
 pub enum ImageQuestion {
     /// Which of these images does containerd not have?
     Absent(BTreeSet<String>),
+    /// Which ID has each of these images that containerd has? It is the digest of the image's configuration, so it is the same whichever index,
+    /// mirror or archive the build came from.
+    Ids(BTreeSet<String>),
     /// Which of these images could containerd certainly not pull, once it is installed with these settings?
     Unpullable {
         /// The images.

@@ -1,5 +1,6 @@
 //! Gets the images that the cluster's nodes run for a host that is going to join. The host pulls them. Images that it cannot pull are transferred
-//! through this machine from a node that has them, with the same content and name. Start at [`Way::bring`].
+//! through this machine from a node that has them, with the same content and name. So are those of which it got another build than the cluster's
+//! node has. Start at [`Way::bring`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -85,7 +86,7 @@ impl SshHosts {
         question: ImageQuestion,
     ) -> Seen<BTreeMap<String, String>> {
         let what = match question {
-            ImageQuestion::Absent(_) => format!("the images on {on}"),
+            ImageQuestion::Absent(_) | ImageQuestion::Ids(_) => format!("the images on {on}"),
             ImageQuestion::Unpullable { .. } => format!("the registries of {on}"),
         };
         let mut on_answer = |answer| match answer {
@@ -127,7 +128,18 @@ impl SshHosts {
                 others: others.collect(),
                 to: &to,
             };
-            way.bring(images, progress).await
+            way.bring(images, progress).await?;
+            let ids = |node| self.images_in_question(node, ImageQuestion::Ids(images.clone()));
+            let (theirs, own) = tokio::join!(Box::pin(ids(of)), Box::pin(ids(on)));
+            match (theirs.get(), own.get()) {
+                (Ok(theirs), Ok(own)) => way.replace(&other_builds(theirs, own), progress).await,
+                (Err(missing), _) | (_, Err(missing)) => {
+                    progress(format!(
+                        "the builds were not compared with those of {of}: {missing}"
+                    ));
+                    Ok(())
+                }
+            }
         };
         bring.await.map_err(|failure| transfer_error(on, &failure))
     }
@@ -167,6 +179,27 @@ impl Way<'_> {
                 },
                 failure => failure,
             })?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the host's builds of these images by those of the node. A containerd that discards unpacked layers cannot export them. Then the host
+    /// keeps what the registry provides under that name, which its kubelet would have pulled as well.
+    async fn replace(
+        &self,
+        images: &[&str],
+        progress: &mut dyn FnMut(String),
+    ) -> Result<(), SshFailure> {
+        let of = self.of;
+        for image in images {
+            progress(format!("{of} has another build of {image}: copying it"));
+            match self.transfer(of, self.from, image, progress).await {
+                Ok(()) => {}
+                Err(Failed::Source(failure @ SshFailure::Command { .. })) => progress(format!(
+                    "keeps another build of {image} than {of} has: {failure}"
+                )),
+                Err(Failed::Source(failure) | Failed::Target(failure)) => return Err(failure),
+            }
         }
         Ok(())
     }
@@ -276,6 +309,18 @@ impl Way<'_> {
     }
 }
 
+/// The images that both hosts have, with different IDs. The names come from hosts and become words of a shell script.
+fn other_builds<'a>(
+    theirs: &BTreeMap<String, String>,
+    own: &'a BTreeMap<String, String>,
+) -> Vec<&'a str> {
+    own.iter()
+        .filter(|(image, id)| theirs.get(*image).is_some_and(|other| other != *id))
+        .map(|(image, _)| image.as_str())
+        .filter(|image| is_reference(image))
+        .collect()
+}
+
 /// Whether a text can be an image reference and has no special meaning in any shell.
 fn is_reference(text: &str) -> bool {
     let mut bytes = text.bytes();
@@ -319,6 +364,28 @@ mod tests {
             };
             assert_eq!((asked, detail), (expected, error), "{sources:?}");
         }
+    }
+
+    #[test]
+    fn only_images_with_another_id_are_replaced() {
+        let ids = |pairs: [(&str, &str); 4]| -> BTreeMap<String, String> {
+            pairs
+                .map(|(image, id)| (image.to_owned(), id.to_owned()))
+                .into()
+        };
+        let theirs = ids([
+            ("same:1", "a"),
+            ("moved:1", "b"),
+            ("$(x)", "c"),
+            ("old:1", "d"),
+        ]);
+        let own = ids([
+            ("same:1", "a"),
+            ("moved:1", "x"),
+            ("$(x)", "y"),
+            ("new:1", "z"),
+        ]);
+        assert_eq!(other_builds(&theirs, &own), ["moved:1"]);
     }
 
     #[test]

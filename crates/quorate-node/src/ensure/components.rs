@@ -27,7 +27,7 @@ use crate::{
     paths::Paths,
 };
 
-pub(super) const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
+pub(crate) const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 
 /// Settings of containerd's unit that its package cannot know.
 pub(super) const CONTAINERD_DROP_IN: &str =

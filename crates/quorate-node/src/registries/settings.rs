@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::{
     durable::{self, FileError},
-    ensure::components::REGISTRIES,
+    ensure::components::{CONTAINERD_CONFIG, REGISTRIES},
     facts::environment,
     paths::Paths,
 };
@@ -19,6 +19,8 @@ pub(super) struct Settings {
     http_proxy: String,
     pub(super) https_proxy: String,
     pub(super) no_proxy: String,
+    /// Whether containerd's configuration, or a file that it imports, may have credentials for a registry.
+    pub(super) may_log_in: bool,
 }
 
 /// A `hosts.toml`, or one of its `host` tables.
@@ -64,6 +66,7 @@ impl Settings {
         let url = proxy.map(|proxy| proxy.url.clone());
         Ok(Self {
             mirrors,
+            may_log_in: may_log_in(paths),
             http_proxy: setting("HTTP_PROXY", url.clone()),
             https_proxy: setting("HTTPS_PROXY", url),
             no_proxy: setting("NO_PROXY", proxy.map(Proxy::exceptions)),
@@ -141,6 +144,35 @@ impl Settings {
         };
         toml::from_str(&text.unwrap_or_default()).ok()
     }
+}
+
+fn may_log_in(paths: &Paths) -> bool {
+    fn in_table(table: &toml::value::Table) -> bool {
+        table
+            .iter()
+            .any(|(key, value)| match (key.as_str(), value) {
+                ("auth" | "auths", toml::Value::Table(credentials)) => !credentials.is_empty(),
+                (_, toml::Value::Table(inner)) => in_table(inner),
+                _ => false,
+            })
+    }
+    let Ok(text) = durable::read_text(&paths.at(CONTAINERD_CONFIG)) else {
+        return true;
+    };
+    let Ok(config) = toml::from_str::<toml::value::Table>(&text.unwrap_or_default()) else {
+        return true;
+    };
+    let imports = config.get("imports").and_then(toml::Value::as_array);
+    let mut imports = imports
+        .into_iter()
+        .flatten()
+        .filter_map(toml::Value::as_str);
+    // containerd's default configuration imports a folder that usually does not exist.
+    let may_exist = |pattern: &str| match pattern.rsplit_once('/') {
+        Some((folder, _)) if folder.starts_with('/') => paths.at(folder).exists(),
+        _ => true,
+    };
+    in_table(&config) || imports.any(may_exist)
 }
 
 #[cfg(test)]

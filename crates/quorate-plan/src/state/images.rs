@@ -15,7 +15,7 @@ pub struct Images {
     /// The image references.
     pub images: BTreeSet<String>,
     /// A node that runs these images. They are pulled from their registry; if that fails, they are copied from that node, or from another one
-    /// if it lacks them. A copy keeps its digest. A pull gets what the tag names now, as the kubelet's would.
+    /// if it lacks them. If the host then has another build than that node, it gets a copy of that node's build.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<NodeName>,
 }

@@ -61,6 +61,13 @@ impl World {
                 });
                 (images, "containerd does not have it")
             }
+            // The simulated cluster has one build of each image.
+            ImageQuestion::Ids(images) => {
+                let there = images
+                    .into_iter()
+                    .filter(|image| disk.images.contains(image));
+                return there.map(|image| (image.clone(), image)).collect();
+            }
             ImageQuestion::Unpullable { mut images, .. } => {
                 images.retain(|_| disk.foreign.no_registry);
                 (images, "its registry cannot be reached")
