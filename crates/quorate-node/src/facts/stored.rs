@@ -35,8 +35,10 @@ const PAGE_BYTES_MAX: usize = 8 << 20;
 const FIRST_PAGE: usize = 40;
 /// How long an empty result is reused.
 const GOOD_FOR: Duration = Duration::from_secs(120);
-/// How long a result with findings, or an error, is reused. It is shorter, because an operator may be fixing the cause.
+/// How long a result with findings is reused. It is shorter, because an operator may be fixing the cause.
 const GOOD_FOR_FINDINGS: Duration = Duration::from_secs(60);
+/// How long an error is reused. One slow response must not use up the time that a run waits for missing facts.
+const GOOD_FOR_ERRORS: Duration = Duration::from_secs(20);
 /// Maximum number of findings that are reported. An operator would not read more.
 const TOLD_MAX: usize = 200;
 /// Maximum length of a text that is searched, in bytes. An object has less than 1.5 MiB.
@@ -115,8 +117,11 @@ struct Found {
 
 impl Found {
     fn is_good(&self, watched: &BTreeSet<SocketAddr>) -> bool {
-        let nothing = matches!(self.stored.get(), Ok(stored) if stored.is_empty());
-        let good_for = if nothing { GOOD_FOR } else { GOOD_FOR_FINDINGS };
+        let good_for = match self.stored.get() {
+            Ok(stored) if stored.is_empty() => GOOD_FOR,
+            Ok(_) => GOOD_FOR_FINDINGS,
+            Err(_) => GOOD_FOR_ERRORS,
+        };
         self.watched == *watched && self.at.elapsed() < good_for
     }
 }
@@ -573,7 +578,7 @@ mod tests {
         assert!(found(nothing(), 100).is_good(&BTreeSet::new()));
         assert!(!found(nothing(), 121).is_good(&BTreeSet::new()));
         assert!(found(late(), 1).is_good(&BTreeSet::new()));
-        assert!(!found(late(), 61).is_good(&BTreeSet::new()));
+        assert!(!found(late(), 21).is_good(&BTreeSet::new()));
     }
 
     #[test]
