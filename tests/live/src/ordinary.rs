@@ -81,6 +81,9 @@ const UNAVAILABLE: &str = "127.0.0.1:5999/agent:1";
 /// A volume below the kubelet's folder, in which a program runs.
 const VOLUME: &str = "/var/lib/kubelet/plugins/example.org/data";
 
+/// Prints the name and digest of the scheduler's image.
+const SCHEDULER_BUILD: &str = "ctr -n k8s.io images ls | awk '$1 ~ /^registry.k8s.io.kube-scheduler:/ { print $1, $3 }' | grep sha256";
+
 /// How the cluster's owner has configured it.
 fn shape() -> Shape {
     Shape {
@@ -125,6 +128,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         file,
     ])?;
     off_host(stage, NAME)?;
+    give_another_build(hosts)?;
     let api = api(stage, hosts, file, NAME)?;
     let new = new_kubeconfig(stage, &old, file)?;
     let at_new = Load::start_half(&new, Some(balancer), "quorate-live-new")?;
@@ -138,6 +142,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         OWN_POD,
     ];
     stage.succeed(&[&convert[..], &["--yes", "-f", file]].concat())?;
+    stage.check_eq(
+        "cp-2 has the cluster's build of the scheduler again",
+        &hosts.run("cp-2", SCHEDULER_BUILD)?,
+        &hosts.run(FIRST_NODE, SCHEDULER_BUILD)?,
+    );
 
     healthy(stage, file, Duration::from_secs(120))?;
     api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
@@ -145,6 +154,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     workload.unharmed(stage)?;
     workload.reader_moves(stage, file)?;
     dns_is_spread(stage, &foreign)?;
+    node_ports_are_open(stage, &foreign)?;
     alike(stage, hosts)?;
     inherited(stage, &foreign)?;
     never_half_reset(stage, hosts, file)?;
@@ -159,6 +169,30 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     at_old.finish_unharmed(stage, &part_old)?;
     at_new.finish_unharmed(stage, &part_new)?;
     without_the_first(stage, &foreign, &workload, &api, &new, balancer)
+}
+
+/// Leaves a prepared host as if it had pulled a moved tag, and had yet to get another image.
+fn give_another_build(hosts: &Bare) -> Result<()> {
+    let script = r#"name() { ctr -n k8s.io images ls -q | grep "^registry.k8s.io/$1:"; }
+        ctr -n k8s.io images tag --force "$(name pause | head -1)" "$(name kube-scheduler)"
+        ctr -n k8s.io images rm "$(name kube-proxy)""#;
+    hosts.run("cp-2", script).map(drop)
+}
+
+/// A worker and a new control-plane node reach each other's NodePorts.
+fn node_ports_are_open(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
+    let port = foreign.on_first_node(
+        "kubectl -n app expose deployment web --name outside --type NodePort --port 8080 -o jsonpath='{.spec.ports[0].nodePort}'",
+    )?;
+    for (from, to) in [(WORKERS[0], "cp-2"), ("cp-2", WORKERS[0])] {
+        let address = foreign.hosts.address(to)?;
+        let get = format!("curl -sf -m 3 http://{address}:{}/health", port.trim());
+        let what = format!("{from} reaches a NodePort of {to}");
+        stage.wait(&what, Duration::from_secs(30), |_| {
+            foreign.hosts.holds(from, &get)
+        });
+    }
+    Ok(())
 }
 
 /// Checks that this machine has an encrypted backup, that it can be unpacked, and that etcdutl can read its snapshot.
