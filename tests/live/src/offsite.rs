@@ -12,7 +12,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::{
-    backup_copies, backups,
+    backup_copies,
+    backups::{self, SERVICE},
     bare::Bare,
     bring_up::nothing_to_do,
     judge::{Api, ETCDCTL},
@@ -75,6 +76,16 @@ impl Moto {
         let mut line = String::new();
         BufReader::new(self.0.stdout.as_mut().context("it is piped")?).read_line(&mut line)?;
         serde_json::from_str(&line).context("moto has ended")
+    }
+
+    /// Freezes it with `STOP`, or lets it continue with `CONT`.
+    fn signal(&self, name: &str) -> Result<()> {
+        let pid = self.0.id().to_string();
+        let status = Command::new("sh")
+            .args(["-c", "kill -s $0 $1", name, &pid])
+            .status()?;
+        anyhow::ensure!(status.success(), "moto has ended");
+        Ok(())
     }
 
     /// moto rejects the signature of every list whose prefix has a slash, also that of AWS's own SDK.
@@ -161,6 +172,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         places.len() >= NODES.len() && places.iter().all(|place| place == "s3://backups"),
     );
 
+    stalled(stage, &hosts, &moto, file)?;
+
     let fetched = stage.succeed(&[
         "backup", "fetch", "--s3", PLACE, "--dir", "fetched", "-f", file,
     ])?;
@@ -195,6 +208,46 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     etcd_commands(stage, &hosts, file)?;
     backups::interrupted(stage, &hosts, file)?;
     backups::without_quorum(stage, &hosts)
+}
+
+/// The storage does not respond. One upload is killed meanwhile, and the next one waits until the storage is back.
+fn stalled(stage: &mut Stage, hosts: &Bare, moto: &Moto, file: &str) -> Result<()> {
+    const STALL_S: u32 = 20;
+    let uploads = |stage: &mut Stage| {
+        let options = ["--local", "--dir", "none", "--s3", PLACE, "-f", file];
+        stored_on(stage, &options).map(|places| places.len())
+    };
+    let start = format!(
+        "systemctl start --no-block {SERVICE}
+         timeout 120 sh -c 'until ss -Htnp state established dst {BRIDGE} | grep -q quorate; do sleep 0.1; done'"
+    );
+    let state = format!("systemctl show -P ActiveState {SERVICE}");
+    let result = format!(
+        "timeout 120 sh -c 'until {state} | grep -qx -e failed -e inactive; do sleep 0.1; done'; {state}"
+    );
+    let before = uploads(stage)?;
+    for (what, meanwhile, ends, more) in [
+        (
+            "a killed upload fails, and leaves no backup in the bucket",
+            format!("systemctl kill --kill-whom main --signal KILL {SERVICE}"),
+            "failed",
+            0,
+        ),
+        (
+            "an upload waits for slow storage",
+            format!("sleep {STALL_S}; {state} | grep -x activating"),
+            "inactive",
+            1,
+        ),
+    ] {
+        moto.signal("STOP")?;
+        let stalled = hosts.run("cp-3", &format!("{start}; {meanwhile}"));
+        moto.signal("CONT")?;
+        stalled?;
+        let seen = (hosts.run("cp-3", &result)?, uploads(stage)?);
+        stage.check_eq(what, &(seen.0.trim(), seen.1), &(ends, before + more));
+    }
+    Ok(())
 }
 
 /// `quorate etcd`, except for `defrag` under load.
