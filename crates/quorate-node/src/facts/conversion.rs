@@ -313,7 +313,14 @@ mod tests {
             conversion: None,
         };
         let manifests = Seen::now(BTreeMap::new());
-        let seen = super::look(&machine.paths, &Tools::default(), &look, &manifests).await;
+        let seen = super::look(
+            &machine.paths,
+            &Tools::default(),
+            &look,
+            &manifests,
+            &SessionCache::default(),
+        )
+        .await;
         assert_eq!(seen.get().unwrap(), &None);
     }
 }
