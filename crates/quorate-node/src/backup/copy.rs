@@ -18,6 +18,8 @@ use std::{
 
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
+use quorate_etcd::ClusterId;
+use quorate_plan::schedule::BackupSchedule;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig, server::WebPkiClientVerifier, version::TLS13,
 };
@@ -46,12 +48,20 @@ const AHEAD_MAX_S: u64 = 600;
 const OFFER_MAX_BYTES: u64 = 1 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// What sender and receiver must have in common.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Terms {
+    /// Hosts from before a restore still have valid certificates, and may run again with their old data.
+    pub(super) cluster_id: ClusterId,
+    /// It has the recipients and the bucket.
+    pub(super) schedule: BackupSchedule,
+}
+
 /// What precedes an archive.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Offer {
     pub(super) record: Record,
-    /// The age recipients that it is encrypted for.
-    pub(super) recipients: Vec<String>,
+    pub(super) terms: Terms,
 }
 
 /// Why an archive was not copied.
@@ -157,17 +167,17 @@ impl Channel {
         }
     }
 
-    /// Accepts connections until one has delivered a backup for these recipients. It can be cancelled at any point.
+    /// Accepts connections until one has delivered a backup on these terms. It can be cancelled at any point.
     pub(super) async fn receive(
         &self,
         listener: &TcpListener,
         store: &Store,
-        recipients: &[String],
+        own: &Terms,
         say: &dyn Fn(&str),
     ) -> io::Result<Received> {
         loop {
             let (stream, from) = listener.accept().await?;
-            match self.receive_from(stream, store, recipients).await {
+            match self.receive_from(stream, store, own).await {
                 Ok(received) => return Ok(received),
                 Err(error) => {
                     let (from, why) = (from.ip().to_canonical(), shown::chain(&error));
@@ -181,7 +191,7 @@ impl Channel {
         &self,
         stream: TcpStream,
         store: &Store,
-        recipients: &[String],
+        own: &Terms,
     ) -> Result<Received, CopyError> {
         let stream = within(CONNECT_WITHIN, self.acceptor.accept(stream)).await?;
         let mut sender = BufReader::with_capacity(CHUNK_BYTES, stream);
@@ -190,9 +200,7 @@ impl Channel {
         within(SILENCE_MAX, limited.read_until(b'\n', &mut line)).await?;
         let offer: Offer = serde_json::from_slice(&line)
             .map_err(|_| CopyError::Rejected("it does not describe a backup"))?;
-        offer
-            .check(store, recipients)
-            .map_err(CopyError::Rejected)?;
+        offer.check(store, own).map_err(CopyError::Rejected)?;
 
         let record = offer.record;
         let mut partial = Partial::create(store, record.bytes)?;
@@ -210,12 +218,14 @@ impl Channel {
 }
 
 impl Offer {
-    fn check(&self, store: &Store, recipients: &[String]) -> Result<(), &'static str> {
+    fn check(&self, store: &Store, own: &Terms) -> Result<(), &'static str> {
         let summary = &self.record.summary;
         if !summary.is_plausible() || summary.cluster != store.cluster {
             Err("it is no backup of this cluster")
-        } else if self.recipients != recipients {
-            Err("it is encrypted for other recipients")
+        } else if self.terms.cluster_id != own.cluster_id {
+            Err("its node belongs to another etcd cluster, such as the one before a restore")
+        } else if self.terms.schedule != own.schedule {
+            Err("its node has another backup schedule")
         } else if summary.created_s > utc::now() + AHEAD_MAX_S {
             Err("its time is in the future")
         } else {

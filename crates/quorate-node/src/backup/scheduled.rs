@@ -18,7 +18,7 @@ use quorate_plan::{
 };
 
 use super::{
-    copy::{self, Channel, CopyError, Offer, Received, Receiver},
+    copy::{self, Channel, CopyError, Offer, Received, Receiver, Terms},
     partial::Partial,
     programs::wait_for_quorum,
     take::{Origin, QUORUM_WITHIN, Taken, WORK_FOLDER, WorkFolder},
@@ -46,7 +46,16 @@ pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {
 /// # Errors
 /// If the backup failed, or was taken without a quorum.
 pub async fn run_scheduled(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
-    record(paths, Box::pin(run(paths, say)).await, say)
+    let current = || Some(backups::look(paths).ok()??.schedule);
+    loop {
+        let before = current();
+        let result = Box::pin(run(paths, say)).await;
+        // A command that changes the schedule waits for this service, and takes its result for that of the new schedule.
+        match current() {
+            now @ Some(_) if now != before => say("the schedule has changed: starting again"),
+            Some(_) | None => return record(paths, result, say),
+        }
+    }
 }
 
 /// Cleans up after the service, with the values of systemd's `SERVICE_RESULT` and `EXIT_STATUS`. A process that was killed has neither removed its
@@ -123,9 +132,10 @@ async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
         let _checked_again_later = wait_for_quorum(&etcd, Duration::from_secs(300)).await;
         Turn::take(&etcd, &mark.node, turn::LIMITS, say).await
     };
+    // Only a backup of its own shows that a node has overcome a failure.
     let turn = tokio::select! {
         biased;
-        received = Box::pin(wait_for_copy(paths, &store, &own.schedule, say)) => Err(received),
+        received = Box::pin(wait_for_copy(paths, &etcd, &store, &own.schedule, say)), if own.failure.is_none() => Err(received),
         turn = Box::pin(turn) => Ok(turn),
     };
     match turn {
@@ -140,8 +150,7 @@ async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
             let summary = &received.record.summary;
             let (from, path) = (&summary.node, store.path(summary));
             say(&format!("received {} from {from}", path.display()));
-            let (_, own) = schedule(paths)?;
-            prune(&store, &own.schedule)?;
+            prune(&store, &schedule(paths)?.1.schedule)?;
             match &own.schedule.s3 {
                 Some(url) if !received.is_uploaded().await => {
                     Box::pin(upload(url, &store, &received.record, say)).await
@@ -155,13 +164,19 @@ async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
 /// Waits for a copy from the node that has the turn. If none can arrive, it waits forever, so that this node takes its own backup.
 async fn wait_for_copy(
     paths: &Paths,
+    etcd: &Client,
     store: &Store,
     schedule: &BackupSchedule,
     say: &dyn Fn(&str),
 ) -> Received {
     let receive = async {
         let (channel, listener) = (Channel::new(paths)?, copy::listen(BACKUP_COPY).await?);
-        let received = channel.receive(&listener, store, &schedule.recipients, say);
+        let status = etcd.status(QUORUM_WITHIN).await;
+        let own = Terms {
+            cluster_id: status.map_err(ActionError::etcd("its status"))?.cluster_id,
+            schedule: schedule.clone(),
+        };
+        let received = channel.receive(&listener, store, &own, say);
         Ok::<_, CopyError>(received.await?)
     };
     match receive.await {
@@ -204,18 +219,24 @@ async fn take_and_share(
             }
         }
         let store = store(paths, &mark.cluster);
-        let offer = Offer {
-            record: Box::pin(take(paths, &mark, &own.schedule, origin, say)).await?,
-            recipients: own.schedule.recipients.clone(),
-        };
+        let record = Box::pin(take(paths, &mark, &own.schedule, origin, say)).await?;
         let mut receivers = Vec::new();
         if origin == Origin::Member {
-            match Box::pin(send_copies(paths, etcd, &store, &offer, say)).await {
+            match Box::pin(send_copies(
+                paths,
+                etcd,
+                &store,
+                &record,
+                &own.schedule,
+                say,
+            ))
+            .await
+            {
                 Ok(stored) => receivers = stored,
                 Err(error) => say(&format!("no copies: {}", shown::chain(&error))),
             }
         }
-        Ok((store, offer.record, own.schedule, origin, receivers))
+        Ok((store, record, own.schedule, origin, receivers))
     };
     let taken = in_turn.await;
     // A slow bucket must not hold up the other nodes.
@@ -240,15 +261,23 @@ async fn send_copies(
     paths: &Paths,
     etcd: &Client,
     store: &Store,
-    offer: &Offer,
+    record: &Record,
+    schedule: &BackupSchedule,
     say: &dyn Fn(&str),
 ) -> Result<Vec<Receiver>, CopyError> {
     let channel = &Channel::new(paths)?;
     let own = etcd.status(QUORUM_WITHIN).await;
-    let own = own.map_err(ActionError::etcd("its status"))?.member_id;
+    let own = own.map_err(ActionError::etcd("its status"))?;
+    let offer = &Offer {
+        record: record.clone(),
+        terms: Terms {
+            cluster_id: own.cluster_id,
+            schedule: schedule.clone(),
+        },
+    };
     let members = etcd.members(false, QUORUM_WITHIN).await;
     let members = members.map_err(ActionError::etcd("its members"))?;
-    let others = members.iter().filter(|member| member.id != own);
+    let others = members.iter().filter(|member| member.id != own.member_id);
     let sent = others.map(|member| async move {
         let url: http::Uri = member.peer_urls.first()?.parse().ok()?;
         let host = url.host()?.trim_matches(['[', ']']);

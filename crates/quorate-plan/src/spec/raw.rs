@@ -138,7 +138,7 @@ groups! {
         backups = "backups": optional Backups,
     }
 
-    /// Each control-plane node takes verified, encrypted backups and keeps them. `quorate apply` applies a change.
+    /// The control-plane nodes take verified, encrypted backups and keep them. `quorate apply` applies a change.
     Backups "backups" {
         /// The interval: 1, 2, 3, 4, 6, 8, 12 or 24. Default: 12.
         #[schemars(range(min = 1, max = 24))]

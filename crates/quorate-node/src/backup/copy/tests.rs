@@ -28,6 +28,16 @@ fn channel(trusted: &Authority, signer: &Authority) -> Channel {
     Channel::from_pem(trusted.0.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap()
 }
 
+fn terms() -> Terms {
+    Terms {
+        cluster_id: "1".parse().unwrap(),
+        schedule: BackupSchedule {
+            recipients: vec!["age1own".to_owned()],
+            ..BackupSchedule::default()
+        },
+    }
+}
+
 /// Two nodes. The first has an archive of several chunks.
 struct Pair {
     authority: Authority,
@@ -68,12 +78,14 @@ impl Pair {
             sha256,
         };
         partial.add(&record).unwrap();
-        let recipients = vec!["age1own".to_owned()];
         Self {
             authority: authority(),
             from,
             to,
-            offer: Offer { record, recipients },
+            offer: Offer {
+                record,
+                terms: terms(),
+            },
             said: RefCell::default(),
             _folder: folder,
         }
@@ -89,7 +101,7 @@ impl Pair {
         let place = ("127.0.0.1", listener.local_addr().unwrap().port());
         let receive = async {
             let stream = listener.accept().await.unwrap().0;
-            let own = ["age1own".to_owned()];
+            let own = terms();
             let received = receiver.receive_from(stream, &self.to, &own).await;
             received.map_err(|error| self.said.borrow_mut().push(shown::chain(&error)))
         };
@@ -135,9 +147,20 @@ async fn both_ends_need_a_certificate_of_the_cluster() {
 #[tokio::test]
 async fn a_damaged_or_unfit_backup_is_not_stored() {
     type Change = fn(&mut Pair);
-    let changes: [(Change, &str); 4] = [
+    let changes: [(Change, &str); 6] = [
         (|pair| pair.offer.record.sha256 = "0".repeat(64), "checksum"),
-        (|pair| pair.offer.recipients.clear(), "other recipients"),
+        (
+            |pair| pair.offer.terms.schedule.recipients.clear(),
+            "another backup schedule",
+        ),
+        (
+            |pair| pair.offer.terms.schedule.s3 = Some("s3://other".parse().unwrap()),
+            "another backup schedule",
+        ),
+        (
+            |pair| pair.offer.terms.cluster_id = "2".parse().unwrap(),
+            "another etcd cluster",
+        ),
         (|pair| pair.offer.record.bytes = 1 << 50, "MiB free"),
         (
             |pair| pair.to.cluster = "other".parse().unwrap(),
@@ -151,7 +174,7 @@ async fn a_damaged_or_unfit_backup_is_not_stored() {
     }
     let mut pair = Pair::new();
     pair.offer.record.summary.created_s += 3600;
-    let checked = pair.offer.check(&pair.to, &pair.offer.recipients);
+    let checked = pair.offer.check(&pair.to, &pair.offer.terms);
     assert_eq!(checked, Err("its time is in the future"));
 }
 
@@ -175,7 +198,7 @@ async fn a_sender_that_dies_leaves_no_file_and_the_next_one_is_accepted() {
         sender.send(place, &pair.from, &pair.offer).await.unwrap()
     };
     let say = |line: &str| pair.said.borrow_mut().push(line.to_owned());
-    let receive = receiver.receive(&listener, &pair.to, &pair.offer.recipients, &say);
+    let receive = receiver.receive(&listener, &pair.to, &pair.offer.terms, &say);
     let (_, received) = tokio::join!(send, receive);
     assert_eq!(pair.to.list().unwrap(), [received.unwrap().record]);
     assert!(
