@@ -194,17 +194,20 @@ fn has_original_host(
 }
 
 /// Workers whose pods cannot write any more: their machines are off, as the provider reports or the operator confirms. The Node objects of the snapshot
-/// are unknown until it is restored, so a confirmation also counts for a name that the cluster file lacks. It never counts for a host that responds and
-/// may run a kubelet.
+/// are unknown until it is restored, so a confirmation also counts for a name that the cluster file lacks. It never counts for a machine that the
+/// provider sees running, or a host that responds and may run a kubelet.
 fn lost_workers<'a>(intent: &'a Intent, seen: &Observation) -> BTreeSet<&'a NodeName> {
     let spec = &intent.spec;
     let off = spec.workers.keys().filter(|node| is_off(seen, node));
+    let has_provider =
+        |node: &NodeName| seen.infra.get(node).is_some_and(|view| view.get().is_ok());
     let confirmed = intent
         .accepted
         .iter()
         .filter(|one| one.risk == RefusalCode::WorkerMayRun)
         .map(|one| &one.node)
         .filter(|node| spec.workers.contains_key(*node) || spec.machine(node).is_none())
+        .filter(|node| is_off(seen, node) || !has_provider(node))
         .filter(|node| !seen.reaches_kubelet_host(node));
     off.chain(confirmed).collect()
 }
