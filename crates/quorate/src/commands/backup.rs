@@ -35,7 +35,7 @@ pub enum Command {
     ///
     /// The node first restores the snapshot into a temporary etcd and compares the hash of its keys. The cluster is not interrupted.
     Create(create::CreateArguments),
-    /// Let each control-plane node take and keep backups. Options that you leave out keep their values.
+    /// Let the control-plane nodes take and keep backups. Options that you leave out keep their values.
     Schedule(schedule::Arguments),
     /// Copy a backup to this machine: from a control-plane node, or from the bucket of --s3.
     Fetch(create::FetchArguments),
