@@ -174,7 +174,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 /// Leaves a prepared host as if it had pulled a moved tag, and had yet to get another image.
 fn give_another_build(hosts: &Bare) -> Result<()> {
     let script = r#"name() { ctr -n k8s.io images ls -q | grep "^registry.k8s.io/$1:"; }
-        ctr -n k8s.io images tag --force "$(name pause | head -1)" "$(name kube-scheduler)"
+        ctr -n k8s.io images tag --force "$(name kube-controller-manager)" "$(name kube-scheduler)"
         ctr -n k8s.io images rm "$(name kube-proxy)""#;
     hosts.run("cp-2", script).map(drop)
 }
