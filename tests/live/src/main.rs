@@ -267,7 +267,7 @@ const CASES: &[Case] = &[
         full: true,
         budget_s: 480,
         kubernetes: None,
-        about: "three of five control-plane nodes are lost, and the cluster is recovered from the survivor with more writes",
+        about: "three of five control-plane nodes are lost, and the cluster is recovered from the other two",
         run: restore_five::run,
     },
     Case {
