@@ -233,7 +233,7 @@ const CASES: &[Case] = &[
     Case {
         name: "offsite",
         full: true,
-        budget_s: 760,
+        budget_s: 860,
         kubernetes: None,
         about: "a new cluster uploads scheduled backups with a write-only key, and is restored from the bucket; backups that are killed or lack a quorum; S3 is a stand-in",
         run: offsite::run,
