@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use quorate_testkit::conform::Happened;
 use serde_json::Value;
 
 use crate::{
@@ -164,6 +165,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
     upload_to(PLACE)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
+    // The model does not know of the failed upload that follows.
+    stage.tell("live-offsite", Happened::ByHand);
     backup_copies::uploaded(stage, &hosts, file, &NODES)?;
     moto.stop_checking()?;
     let places = stored_on(stage, &["--local", "--s3", PLACE, "-f", file])?;
