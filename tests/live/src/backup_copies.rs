@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, Result};
 use quorate_base::utc;
-use quorate_plan::ports::BACKUP_COPY;
 
 use crate::{
     backups::SERVICE,
@@ -12,6 +11,9 @@ use crate::{
     bring_up::healthy,
     stage::{Stage, said},
 };
+
+/// The port of the copies, as in the manual.
+const COPY_PORT: u16 = 2382;
 
 const SAVED: &str = "saved /var/lib/quorate/backups/";
 const RECEIVED: &str = "received /var/lib/quorate/backups/";
@@ -58,7 +60,7 @@ pub fn in_turns(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) -> Result<()> {
     // journald dates a line when it reads it, which may be late on a busy machine. A backup takes longer than this.
     const LAG_S: f64 = 0.3;
     let close = format!(
-        "nft 'add table inet closed; add chain inet closed input {{ type filter hook input priority 0; }}; add rule inet closed input tcp dport {BACKUP_COPY} reject'"
+        "nft 'add table inet closed; add chain inet closed input {{ type filter hook input priority 0; }}; add rule inet closed input tcp dport {COPY_PORT} reject'"
     );
     for node in nodes {
         hosts.run(node, &close)?;
