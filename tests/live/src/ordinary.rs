@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use quorate_testkit::conform::Happened;
 use serde_json::{Value, json};
 
 use crate::{
@@ -129,6 +130,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     ])?;
     off_host(stage, NAME)?;
     give_another_build(hosts)?;
+    stage.tell(NAME, Happened::ByHand);
     let api = api(stage, hosts, file, NAME)?;
     let new = new_kubeconfig(stage, &old, file)?;
     let at_new = Load::start_half(&new, Some(balancer), "quorate-live-new")?;
