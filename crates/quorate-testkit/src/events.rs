@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `power-off HOST`, `power-on HOST`, `freeze HOST`, `thaw HOST` | changes the machine's power, or stops and continues its processes |
 //! | `boot HOST SILENT STARTING` | restarts the machine: its SSH daemon starts after `SILENT` seconds, its other units `STARTING` seconds later |
-//! | `cut HOST [for SECONDS]`, `mend HOST` | neither its peers nor the operator can reach the running host, or they can again |
+//! | `cut HOST [for SECONDS]`, `heal HOST` | neither its peers nor the operator can reach the running host, or they can again |
 //! | `unreach HOST` | the operator cannot reach the host, but its peers can |
 //! | `reinstall HOST` | replaces the host by an empty machine with the same name and address |
 //! | `set HOST KEY=VALUE…` | sets properties of the machine and what is on it, see [`set`]. Without a value, restores the default |
@@ -106,7 +106,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         ["freeze", ..] => world.freeze(&host()),
         ["thaw", ..] => world.thaw(&host()),
         ["cut", ..] => world.cut(&host()),
-        ["mend", ..] => world.heal(&host()),
+        ["heal", ..] => world.heal(&host()),
         ["unreach", ..] => world.machine_mut(&host()).unreachable = true,
         ["reinstall", ..] => world.lose_disk(&host()),
         ["lose-etcd-data", ..] => world.lose_etcd_data(&host()),
