@@ -1,6 +1,4 @@
-//! Three of five control-plane nodes are lost, and one of the two survivors was cut off during the last writes. The recovery has to keep them.
-//!
-//! That survivor may still catch up once it is connected again, so the revisions of the two need not differ.
+//! Three of five control-plane nodes are lost, and one of the two survivors was off during the last writes. The recovery has to keep them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,13 +28,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     let (hosts, api) = (Bare::open(NAME)?, Api::of(stage, &file, None)?);
 
-    // Isolating a follower needs no election.
+    // Losing a follower needs no election. If it were only isolated, TCP would deliver the writes later.
     let (ahead, behind) = match leader(&hosts, &NODES).is_ok_and(|node| node == "cp-2") {
         true => ("cp-2", "cp-1"),
         false => ("cp-1", "cp-2"),
     };
-    hosts.isolate(behind)?;
+    hosts.power_off(behind)?;
     let written = write(stage, &hosts, ahead);
+    let first = written.values().copied().min().unwrap_or_default();
     let last = written.values().copied().max().unwrap_or_default();
     for node in LOST {
         hosts.power_off(node)?;
@@ -46,8 +45,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.wait("etcd has no leader", WITHIN, |_| {
         hosts.holds(ahead, &has_no_leader)
     });
-    hosts.heal()?;
     destroy(stage, &file, &LOST)?;
+    hosts.power_on(behind)?;
+    hosts.booted(behind)?;
 
     let output = said(&stage.succeed(&["recover", "--yes", "-f", &file])?);
     let saved = (
@@ -55,13 +55,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         saved_revision(&output, ahead),
     );
     stage.check(
-        &format!("both survivors are saved, and {ahead} has revision {last}: {saved:?}"),
-        saved.0.is_some() && saved.1 >= Some(last),
+        &format!(
+            "both survivors are saved, and only {ahead} has revisions {first} to {last}: {saved:?}"
+        ),
+        matches!(saved, (Some(older), Some(newer)) if older < first && newer >= last),
     );
-    let newest = saved.0.max(saved.1).unwrap_or_default();
     stage.check(
-        "the recovery continues with the highest revision",
-        output.contains(&format!(" at revision {newest}. ")),
+        &format!("the recovery continues with the data of {ahead}"),
+        output.contains(&format!("continues with the data of {ahead}")),
     );
     for (name, revision) in &written {
         let found = api.kubectl(
