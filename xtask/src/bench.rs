@@ -29,6 +29,9 @@ pub struct Options {
     /// For `snapshot`: repetitions of the recovery, the restores and the defragmentations, which take minutes.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=50))]
     outages: u16,
+    /// For `snapshot`: the sizes of etcd's data at which memory is measured, in MiB and ascending. The disk needs six times the largest.
+    #[arg(long, value_delimiter = ',', default_values_t = [400, 4096], value_parser = clap::value_parser!(u16).range(1..=7000))]
+    memory_mib: Vec<u16>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -68,13 +71,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Name::Snapshot => 3,
         _ => 5,
     });
-    let case = match options.name {
-        Name::Replace => "bench-replace",
-        Name::Orchestrate => "bench-orchestrate",
-        Name::Convert => "bench-convert",
-        Name::Failover => "bench-failover",
-        Name::Snapshot => "bench-snapshot",
-        Name::Upgrade => "bench-upgrade",
+    let cases: &[&str] = match options.name {
+        Name::Replace => &["bench-replace"],
+        Name::Orchestrate => &["bench-orchestrate"],
+        Name::Convert => &["bench-convert"],
+        Name::Failover => &["bench-failover"],
+        Name::Snapshot => &["bench-snapshot", "bench-memory"],
+        Name::Upgrade => &["bench-upgrade"],
         Name::Scale => return scale::run(rounds),
         Name::Lb => return bench_lb::run("compare", rounds),
         Name::LbSoak => return bench_lb::run("soak", rounds),
@@ -102,21 +105,24 @@ pub fn run(options: &Options) -> Result<ExitCode> {
             Vec::new()
         }
     };
-    let status = Command::new(program)
-        .arg(case)
-        .envs(variables)
-        .current_dir(build::root())
-        .env("QUORATE_BINARY", quorate)
-        .env("QUORATE_BUNDLE", bundle)
-        .env("QUORATE_ROUNDS", rounds.to_string())
-        .env("QUORATE_MIB", options.mib.to_string())
-        .env("QUORATE_OUTAGES", options.outages.to_string())
-        .status()?;
-    Ok(if status.success() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    let sizes: Vec<String> = options.memory_mib.iter().map(u16::to_string).collect();
+    for case in cases {
+        let status = Command::new(&program)
+            .arg(case)
+            .envs(variables.clone())
+            .current_dir(build::root())
+            .env("QUORATE_BINARY", &quorate)
+            .env("QUORATE_BUNDLE", &bundle)
+            .env("QUORATE_ROUNDS", rounds.to_string())
+            .env("QUORATE_MIB", options.mib.to_string())
+            .env("QUORATE_MEMORY_MIB", sizes.join(","))
+            .env("QUORATE_OUTAGES", options.outages.to_string())
+            .status()?;
+        if !status.success() {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Installs Ansible and Mitogen. Returns their paths as environment variables.

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use quorate_testkit::conform::Happened;
 
 use crate::{
-    Case, bench_convert, bench_orchestrate, bench_snapshot, bench_upgrade,
+    Case, bench_convert, bench_memory, bench_orchestrate, bench_snapshot, bench_upgrade,
     control_plane_nodes::ControlPlaneNodes,
     judge::{ETCDCTL, leader, members, voters},
     kin::IGNORED,
@@ -79,6 +79,14 @@ pub const BENCHES: &[Case] = &[
         kubernetes: None,
         about: "backups, restores, a recovery and defragmentation, beside etcdctl and etcdutl",
         run: bench_snapshot::run,
+    },
+    Case {
+        name: bench_memory::NAME,
+        full: true,
+        budget_s: 1800,
+        kubernetes: None,
+        about: "the memory of a backup and a restore, for databases of several sizes",
+        run: bench_memory::run,
     },
     Case {
         name: bench_upgrade::NAME,

@@ -29,7 +29,7 @@ pub const NAME: &str = "bench-snapshot";
 /// The node that takes the measured snapshots.
 const SOURCE: &str = "cp-2";
 
-/// The pause between two writes during a defragmentation, and between two readings of memory.
+/// The pause between two writes during a defragmentation.
 const PAUSE: Duration = Duration::from_millis(10);
 
 // Rows that others are compared with.
@@ -110,7 +110,7 @@ impl Bench {
             option("QUORATE_MIB")?
         );
         self.cluster.hosts().run(SOURCE, &fill)?;
-        let backup = self.memory(stage, &["backup", "create", "--node", SOURCE, "-f", &file])?;
+        let backup = create(stage, &file)?;
         open_with_stock_tools(stage, &backup)?;
         for _ in 0..rounds {
             self.snapshots(stage, &file, &backup)?;
@@ -118,7 +118,6 @@ impl Bench {
         for _ in 0..outages {
             self.defragment(stage, &file)?;
         }
-        self.memory(stage, &["restore", &backup, "--yes", "-f", &file])?;
         self.cluster.judge(stage, &NODES)
     }
 
@@ -177,20 +176,6 @@ impl Bench {
         let verify_s = timed(|| stage.succeed(&["backup", "verify", backup]))?;
         self.note(stage, VERIFY, mib / verify_s);
         Ok(())
-    }
-
-    /// S5, for a command of Quorate. Returns its standard output.
-    fn memory(&mut self, stage: &mut Stage, command: &[&str]) -> Result<String> {
-        let mut printed = Vec::new();
-        let peaks = beside(peaks_mib, || {
-            printed = stage.succeed(command)?.stdout;
-            Ok(())
-        })?;
-        for (process, mib) in peaks {
-            let row = format!("S5 peak memory of a {}: {process}, MiB", command[0]);
-            self.note(stage, &row, mib);
-        }
-        Ok(String::from_utf8(printed)?.trim().to_owned())
     }
 
     /// S6.
@@ -332,40 +317,4 @@ fn longest_gap_ms(kubeconfig: &Kubeconfig, ending: &Ending) -> Result<f64> {
         }
     }
     Ok(longest.max(last.elapsed()).as_secs_f64() * 1000.0)
-}
-
-/// The highest resident memory of each kind of process that takes part in a backup or restore. This machine sees the processes of local hosts.
-fn peaks_mib(ending: Ending) -> Result<BTreeMap<&'static str, f64>> {
-    let mut peaks = BTreeMap::new();
-    while !ending.comes_within(PAUSE * 2) {
-        for process in fs::read_dir("/proc")?.flatten() {
-            // Other entries, and processes that have ended meanwhile, have no text.
-            let read = |name| fs::read_to_string(process.path().join(name)).unwrap_or_default();
-            let Some(kind) = kind_of(&read("cmdline")) else {
-                continue;
-            };
-            let status = read("status");
-            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-            let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-            let peak = peaks.entry(kind).or_insert(0.0_f64);
-            *peak = peak.max(kib.unwrap_or_default() / 1024.0);
-        }
-    }
-    Ok(peaks)
-}
-
-fn kind_of(command_line: &str) -> Option<&'static str> {
-    let mut words = command_line.split('\0');
-    let (path, verb) = (words.next()?, words.next()?);
-    let program = path.rsplit('/').next()?;
-    let is_copy = path.starts_with("/var/lib/quorate/");
-    match (program, verb) {
-        ("etcd", _) if is_copy => Some("the temporary etcd"),
-        ("etcdutl", _) if is_copy => Some("etcdutl"),
-        (_, "node") if program.starts_with("quorate") => Some("Quorate on a host"),
-        (_, "backup" | "restore") if program.starts_with("quorate") => {
-            Some("Quorate on the operator's machine")
-        }
-        _ => None,
-    }
 }

@@ -16,6 +16,7 @@ mod bad_hosts;
 mod bare;
 mod bench;
 mod bench_convert;
+mod bench_memory;
 mod bench_orchestrate;
 mod bench_snapshot;
 mod bench_upgrade;
