@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_plan::{
-    Intent, Missing, NodeName, Observation, Refusal,
-    assessment::{BACKUPS, Health, assess},
+    Goal, Intent, Missing, NodeName, Observation, Refusal,
+    assessment::{Assessment, BACKUPS, Health, Problem, assess},
 };
 use tokio::time::{Instant, sleep};
 
@@ -28,8 +28,12 @@ pub async fn settle<H: Hosts, I: Infra>(
 ) -> Observation {
     let began = Instant::now();
     let mut reported = String::new();
+    // A restore goes on without workers that do not respond. One that has responded during this wait is not lost.
+    let is_restore = matches!(intent.goal, Goal::Restore { .. });
+    let mut lost: Vec<&NodeName> = intent.spec.workers.keys().filter(|_| is_restore).collect();
     loop {
         let seen = observe(world, intent).await;
+        lost.retain(|node| seen.host(node).is_err());
         let assessment = assess(intent, &seen);
         let skipped = skipped_workers(intent, &seen);
         let only_skipped = assessment.problems.is_empty()
@@ -45,6 +49,7 @@ pub async fn settle<H: Hosts, I: Infra>(
         if assessment.health == Health::Healthy
             || only_backups
             || only_skipped
+            || only_lost_workers(&lost, intent, &seen, &assessment)
             || only_dns_is_on_one_node(intent, &seen)
             || began.elapsed() > HEALTHY_MAX
         {
@@ -70,6 +75,47 @@ pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bo
         matches!(seen.api(), Ok(Some(api)) if matches!(api.dns_on_one_node(), Ok(Some(_))));
     let problems = assessment.problems.iter().filter(|one| one.on != BACKUPS);
     on_one_node && problems.count() == 1 && assessment.unknown.is_empty()
+}
+
+/// Whether the loss of these workers explains all that is wrong besides backups. Nodes that the cluster file lacks may be lost with them.
+fn only_lost_workers(
+    lost: &[&NodeName],
+    intent: &Intent,
+    seen: &Observation,
+    assessment: &Assessment,
+) -> bool {
+    if lost.is_empty() || assessment.health != Health::Degraded {
+        return false;
+    }
+    let Ok(Some(api)) = seen.api() else {
+        return false;
+    };
+    let (Ok(nodes), Ok(workloads)) = (api.nodes.get(), api.workloads.get()) else {
+        return false;
+    };
+    let mut away = lost.to_vec();
+    away.extend(
+        nodes
+            .keys()
+            .filter(|node| intent.spec.machine(node).is_none()),
+    );
+    // Each of them may have had one pod of a workload.
+    let lacks_their_pods = |problem: &Problem| {
+        let subject = problem.what.split_once(": ");
+        let workload = subject.and_then(|(name, _)| workloads.get(name));
+        workload.is_some_and(|one| one.wanted as usize <= one.ready as usize + away.len())
+    };
+    let is_explained = |problem: &Problem| {
+        problem.on == BACKUPS
+            || away.iter().any(|node| problem.on == node.as_str())
+            || lacks_their_pods(problem)
+    };
+    let hosts: Vec<Missing> = lost
+        .iter()
+        .filter_map(|node| seen.host(node).err())
+        .collect();
+    assessment.problems.iter().all(is_explained)
+        && assessment.unknown.iter().all(|one| hosts.contains(one))
 }
 
 /// Unreachable workers that the operator told the conversion to skip.

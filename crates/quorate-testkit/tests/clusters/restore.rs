@@ -1,5 +1,6 @@
 //! A restore ends with one cluster that has the data of the backup, wherever it is interrupted.
 
+use quorate_exec::settle;
 use quorate_plan::{
     Change, Goal, Intent, Refusal,
     assessment::{Health, assess},
@@ -193,6 +194,30 @@ async fn a_member_that_has_voted_never_starts_from_the_snapshot_again() {
     assert_eq!(refused, [Refusal::RestoreDataLost { node: node("cp-2") }]);
     let (again, _) = restoring(&shared.world(), cluster.intent(), &backup);
     completes(&shared, &again, "a new attempt").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_does_not_wait_for_a_lost_worker() {
+    let cluster = Cluster {
+        workers: 2,
+        local: false,
+        ..Cluster::default()
+    };
+    let (mut world, backup) = backed_up(cluster).await;
+    world.power_off(&node("w-2"));
+    world.settle();
+    let (intent, _) = restoring(&world, cluster.intent(), &backup);
+    let shared = Shared::new(world);
+    let run = apply(&shared, &intent, operator(2), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    shared.rest().await;
+    let (seams, _handle) = shared.operator(operator(3), Script::none());
+    let mut reasons = Vec::new();
+    let mut report = |reason: &str| reasons.push(reason.to_owned());
+    let seen = settle(&seams, &intent, &mut report).await;
+    let judged = assess(&intent, &seen);
+    assert_eq!(judged.health, Health::Degraded, "{judged:?}");
+    assert!(reasons.is_empty(), "{reasons:?}: {judged:?}");
 }
 
 #[tokio::test(start_paused = true)]
