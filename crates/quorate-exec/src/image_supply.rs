@@ -40,7 +40,7 @@ pub async fn check_images<H: Hosts>(hosts: &H, intent: &Intent, seen: &mut Obser
     seen.unavailable_images = answers.into_iter().flatten().collect();
 }
 
-/// The images that could be copied if a node had them, and why a host that responds could not be searched. Usually the first source has all images, so
+/// The images that could be copied if a node had them with all layers, and why a host that responds could not be searched. Usually the first source has all images, so
 /// that no other host is asked.
 async fn on_no_node<H: Hosts>(
     hosts: &H,
@@ -63,7 +63,7 @@ async fn on_no_node<H: Hosts>(
         }
         let asked = nodes
             .into_iter()
-            .map(|node| hosts.ask_about_images(node, ImageQuestion::Absent(nowhere.clone())));
+            .map(|node| hosts.ask_about_images(node, ImageQuestion::Unexportable(nowhere.clone())));
         let answers = side_by_side(asked).await;
         for answer in answers {
             match answer.get() {

@@ -50,7 +50,7 @@ pub(crate) async fn answer(
 ) -> Result<BTreeMap<String, String>, ActionError> {
     let tools = Tools::default();
     match question {
-        ImageQuestion::Absent(images) => absent(paths, &tools, images).await,
+        ImageQuestion::Unexportable(images) => unexportable(paths, &tools, images).await,
         ImageQuestion::Ids(images) => {
             let ids = pull::ids(&paths.at(CONTAINERD), images).await;
             ids.map_err(|status| {
@@ -88,6 +88,35 @@ async fn absent(
     Ok(absent
         .map(|image| (image, "containerd does not have it".to_owned()))
         .collect())
+}
+
+/// The absent images, and those that containerd lists without having all their layers. `discard_unpacked_layers` deletes them after each pull.
+async fn unexportable(
+    paths: &Paths,
+    tools: &Tools,
+    images: BTreeSet<String>,
+) -> Result<BTreeMap<String, String>, ActionError> {
+    let mut causes = absent(paths, tools, images.clone()).await?;
+    let mut listed = images;
+    listed.retain(|image| !causes.contains_key(image));
+    if listed.is_empty() {
+        return Ok(causes);
+    }
+    // Not `--quiet`, which also omits images that only another snapshotter than the default one has unpacked.
+    let check = Command::new("ctr", TOOL_WITHIN)
+        .args(["--namespace", "k8s.io", "images", "check"])
+        .args(listed.iter().map(|image| format!("name==\"{image}\"")));
+    let table = tools.run(check).await?.text()?;
+    for row in table.lines() {
+        let columns: Vec<&str> = row.split_whitespace().collect();
+        if let [image, _, _, "complete", ..] = columns[..] {
+            listed.remove(image);
+        }
+    }
+    for image in listed {
+        causes.insert(image, "containerd lacks some of its layers".to_owned());
+    }
+    Ok(causes)
 }
 
 async fn unpullable(
@@ -333,8 +362,45 @@ mod tests {
     #[tokio::test]
     async fn a_host_without_containerd_has_no_image() {
         let machine = testing::machine();
-        let question = ImageQuestion::Absent(["a.test/b:1".to_owned()].into());
+        let question = ImageQuestion::Unexportable(["a.test/b:1".to_owned()].into());
         let absent = answer(&machine.paths, question).await.unwrap();
         assert_eq!(Vec::from_iter(absent.into_keys()), ["a.test/b:1"]);
+    }
+
+    /// containerd lists two images. It has discarded the layers of one, and another snapshotter than the default one has unpacked the other.
+    const CTR: &str = r#"#!/bin/sh
+case "$*" in
+'--namespace k8s.io images list -q') printf '%s\n' a.test/discarded:1 a.test/whole:1 ;;
+'--namespace k8s.io images check name=="a.test/discarded:1" name=="a.test/whole:1"')
+    echo 'REF                TYPE                                    DIGEST    STATUS           SIZE            UNPACKED'
+    echo 'a.test/discarded:1 application/vnd.oci.image.index.v1+json sha256:ab incomplete (1/3) 1.2 KiB/9.0 MiB true'
+    echo 'a.test/whole:1     application/vnd.oci.image.index.v1+json sha256:cd complete (3/3)   9.0 MiB/9.0 MiB false' ;;
+*) exit 1 ;;
+esac
+"#;
+
+    #[tokio::test]
+    async fn only_a_host_with_ctr_and_all_layers_can_export_an_image() {
+        use std::{fs, os::unix::fs::PermissionsExt as _};
+
+        let machine = testing::machine();
+        machine.write(CONTAINERD, "");
+        let mut tools = Tools::default();
+        tools.first = Some(machine.paths.at("/bin"));
+        let all = ["a.test/absent:1", "a.test/discarded:1", "a.test/whole:1"];
+        let images = BTreeSet::from(all.map(str::to_owned));
+
+        let without_ctr = unexportable(&machine.paths, &tools, images.clone()).await;
+        assert_eq!(Vec::from_iter(without_ctr.unwrap().into_keys()), all);
+
+        machine.write("/bin/ctr", CTR);
+        let executable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(machine.paths.at("/bin/ctr"), executable).unwrap();
+        let with_ctr = unexportable(&machine.paths, &tools, images.clone()).await;
+        assert_eq!(Vec::from_iter(with_ctr.unwrap().into_keys()), all[..2]);
+
+        // A joining host that lists an image can run it, even without its layers.
+        let to_pull = absent(&machine.paths, &tools, images).await;
+        assert_eq!(Vec::from_iter(to_pull.unwrap().into_keys()), all[..1]);
     }
 }

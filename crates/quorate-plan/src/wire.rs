@@ -69,8 +69,8 @@ pub enum BackupLine {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ImageQuestion {
-    /// Which of these images does containerd not have?
-    Absent(BTreeSet<String>),
+    /// Which of these images cannot be copied from this host, because it lacks `ctr`, the image, or one of its layers?
+    Unexportable(BTreeSet<String>),
     /// Which ID has each of these images that containerd has? It is the digest of the image's configuration, so it is the same whichever index,
     /// mirror or archive the build came from.
     Ids(BTreeSet<String>),

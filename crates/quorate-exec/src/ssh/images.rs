@@ -86,7 +86,7 @@ impl SshHosts {
         question: ImageQuestion,
     ) -> Seen<BTreeMap<String, String>> {
         let what = match question {
-            ImageQuestion::Absent(_) | ImageQuestion::Ids(_) => format!("the images on {on}"),
+            ImageQuestion::Unexportable(_) | ImageQuestion::Ids(_) => format!("the images on {on}"),
             ImageQuestion::Unpullable { .. } => format!("the registries of {on}"),
         };
         let mut on_answer = |answer| match answer {

@@ -38,7 +38,8 @@ pub(super) fn unavailable(
     let images = lines(images.iter().map(|(image, why)| format!("{image}: {why}")));
     match source {
         Some(source) => format!(
-            "{node} needs images that no node has, and cannot pull them:{images}\n\
+            "{node} needs images that no node can export, and cannot pull them:{images}\n\
+             a node can export an image only if it has `ctr` and all layers, which containerd deletes if `discard_unpacked_layers` is set\n\
              let {node} pull them, or import each on {source} with `ctr --namespace k8s.io images import FILE`: Quorate copies them from there"
         ),
         None => format!(

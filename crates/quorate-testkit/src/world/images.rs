@@ -50,7 +50,7 @@ impl World {
     ) -> BTreeMap<String, String> {
         let disk = &self.machine(node).disk;
         let (mut images, cause) = match question {
-            ImageQuestion::Absent(mut images) => {
+            ImageQuestion::Unexportable(mut images) => {
                 let is_node = disk.kubeconfigs.contains_key("kubelet.conf");
                 let mut clusters = self.clusters.values();
                 let never_pulled = clusters
