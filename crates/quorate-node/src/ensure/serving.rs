@@ -5,7 +5,10 @@ use std::{fs, path::PathBuf, time::SystemTime};
 use quorate_plan::{Permit, state};
 
 use super::{ANSWER_WITHIN, Act, Work, apiserver};
-use crate::{clients, error::ActionError, paths::Paths, shown};
+use crate::{
+    clients, command::Tools, error::ActionError, facts::static_pods::kubelet_error, paths::Paths,
+    shown,
+};
 
 /// Number of bytes of a container's log to show if it does not start.
 const LOG_BYTES: u64 = 4096;
@@ -36,7 +39,10 @@ impl Act for state::Serving {
                 }
             })
             .await;
-        serving.map_err(|err| with_logs(work.paths, err))
+        match serving {
+            Ok(()) => Ok(()),
+            Err(err) => Err(Box::pin(with_logs(work.paths, work.tools, err)).await),
+        }
     }
 }
 
@@ -49,8 +55,8 @@ fn readyz_line(body: &str) -> String {
     failing.join(", ")
 }
 
-/// Adds the last lines of the containers' logs to an error.
-fn with_logs(paths: &Paths, err: ActionError) -> ActionError {
+/// Adds the last lines of the containers' logs to an error, or the kubelet's last error for a container that has none.
+async fn with_logs(paths: &Paths, tools: &Tools, err: ActionError) -> ActionError {
     let ActionError::Late {
         what,
         waited_s,
@@ -62,9 +68,15 @@ fn with_logs(paths: &Paths, err: ActionError) -> ActionError {
     for component in ["etcd", "kube-apiserver"] {
         match log(paths, component) {
             Some(log) => seen.push_str(&format!("\nlast lines of {component}:\n{log}")),
-            None => seen.push_str(&format!(
-                "\n{component} was never started; look at `journalctl -u kubelet` there"
-            )),
+            None => {
+                let cause = match kubelet_error(tools, component).await {
+                    Some(error) => format!(": {error}"),
+                    None => String::new(),
+                };
+                seen.push_str(&format!(
+                    "\n{component} was never started{cause}; look at `journalctl -u kubelet` there"
+                ));
+            }
         }
     }
     ActionError::Late {
@@ -99,16 +111,28 @@ mod tests {
     use super::*;
     use crate::testing;
 
-    #[test]
-    fn evidence_is_the_newest_log() {
+    const JOURNALCTL: &str = r#"#!/bin/sh
+echo 'E1226 10:00:00.000000 1 run.go:72] "command failed" err="swap is on"'
+"#;
+
+    #[tokio::test]
+    async fn evidence_is_the_newest_log() {
+        use std::os::unix::fs::PermissionsExt as _;
+
         let machine = testing::machine();
+        machine.write("/bin/journalctl", JOURNALCTL);
+        let executable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(machine.paths.at("/bin/journalctl"), executable).unwrap();
+        let mut tools = Tools::default();
+        tools.first = Some(machine.paths.at("/bin"));
         let late = || ActionError::Late {
             what: "x".into(),
             waited_s: 1,
             seen: "nothing".into(),
         };
-        let text = with_logs(&machine.paths, late()).to_string();
+        let text = with_logs(&machine.paths, &tools, late()).await.to_string();
         assert!(text.contains("etcd was never started"), "{text}");
+        assert!(text.contains("swap is on"), "{text}");
         let pod = "/var/log/pods/kube-system_etcd-cp-1_abc/etcd";
         machine.write(&format!("{pod}/0.log"), "old\n");
         let old = fs::File::open(machine.paths.at(format!("{pod}/0.log"))).unwrap();
@@ -118,7 +142,7 @@ mod tests {
             "x".repeat(9000)
         );
         machine.write(&format!("{pod}/1.log"), long);
-        let text = with_logs(&machine.paths, late()).to_string();
+        let text = with_logs(&machine.paths, &tools, late()).await.to_string();
         assert!(
             text.contains("fatal: \\u{1b}member count is unequal"),
             "{text}"
