@@ -16,6 +16,7 @@ const SIZES: [u32; 2] = [50, 500];
 struct Measured {
     status: Cost,
     apply: Cost,
+    replace: Cost,
 }
 
 /// Time and memory of one command.
@@ -55,6 +56,7 @@ pub fn run(rounds: u16) -> Result<ExitCode> {
     for (name, few, many) in [
         ("status", few.status, many.status),
         ("apply, nothing to do", few.apply, many.apply),
+        ("replace", few.replace, many.replace),
     ] {
         let row = |what: &str, few: f64, many: f64, unit: &str| {
             println!(
@@ -96,6 +98,7 @@ fn measure(nodes: u32, rounds: u16) -> Result<Measured> {
             Some(before) => Measured {
                 status: before.status.least(now.status),
                 apply: before.apply.least(now.apply),
+                replace: before.replace.least(now.replace),
             },
         });
     }

@@ -1,6 +1,6 @@
-//! Measures `quorate status`, and `quorate apply` with nothing to do, for a cluster of a given number of nodes. The real command line runs against
-//! in-memory hosts with virtual time, so that the result only includes the work of the operator's machine. `cargo xtask bench scale` runs this
-//! program for each size in a separate process, and reads the line that it prints.
+//! Measures `quorate status`, `quorate apply` with nothing to do, and `quorate replace`, for a cluster of a given number of nodes. The real command
+//! line runs against in-memory hosts with virtual time, so that the result includes no waiting. `cargo xtask bench scale` runs this program for each
+//! size in a separate process, and reads the line that it prints.
 
 #[path = "../tests/lab/mod.rs"]
 mod lab;
@@ -42,7 +42,13 @@ async fn measure(nodes: usize) {
     lab.shared
         .change(|world| world.know_like(&spec, &node("w-1")));
     let mut line = format!("{{\"nodes\":{nodes}");
-    for (name, words) in [("status", &["status"][..]), ("apply", &["apply", "--yes"])] {
+    let commands: [&[&str]; 3] = [
+        &["status"],
+        &["apply", "--yes"],
+        &["replace", "cp-3", "--yes"],
+    ];
+    for words in commands {
+        let name = words[0];
         let effects = lab.shared.effects();
         // Resets the peak memory usage, so that it only includes this command.
         fs::write("/proc/self/clear_refs", "5").expect("this process may forget its peak");
@@ -50,9 +56,11 @@ async fn measure(nodes: usize) {
         run(&lab, words, &place).await;
         let took = began.elapsed();
         let more = memory_kib("VmHWM:").saturating_sub(before);
-        assert_eq!(lab.shared.effects(), effects, "there was nothing to do");
+        let has_acted = lab.shared.effects() != effects;
+        assert_eq!(has_acted, name == "replace", "whether `{name}` has acted");
         line += &format!(",\"{name}\":{{\"us\":{},\"kib\":{more}}}", took.as_micros());
     }
+    assert_eq!(lab.shared.violations(), Vec::<String>::new());
     println!("{line}}}");
 }
 
