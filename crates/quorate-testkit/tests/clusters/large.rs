@@ -1,10 +1,11 @@
 //! Clusters with hundreds of nodes: the data that each host receives about the others does not grow with everything that they have.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use quorate_exec::{Hosts as _, consider, fence, relayed};
+use quorate_exec::{Hosts as _, check_images, consider, fence, observe, relayed};
 use quorate_plan::{
     Claim, Goal, HostState, Intent, Observation, Request, Seen, Spec,
+    assessment::{Health, assess},
     observation::Fencing,
     planner::adoption,
     spec::Cni,
@@ -18,6 +19,7 @@ use quorate_testkit::{
     fixture::{Cluster, intent, node, operator},
     memory::{Script, Shared},
 };
+use tokio::time::Instant;
 
 const MANIFEST_BYTES: usize = 4 << 20;
 
@@ -156,6 +158,35 @@ fn an_operation_is_known_again_by_what_hosts_keep_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn five_hundred_hosts_are_observed_sixteen_at_a_time_and_need_no_change() {
+    let wanted = intent(large(496));
+    let shared = running(&wanted).await;
+    let (seams, _handle) = shared.operator(operator(2), Script::none());
+    let began = Instant::now();
+    seams.hosts.report(&node("w-1")).await.get().unwrap();
+    let one = began.elapsed();
+    assert!(one > Duration::ZERO);
+
+    let began = Instant::now();
+    let seen = observe(&seams, &wanted).await;
+    // 17 at a time would need 30 rounds, and 15 would need 34.
+    let rounds = began.elapsed().as_millis() / one.as_millis();
+    assert!((31..34).contains(&rounds), "{rounds} rounds");
+    assert_eq!(seen.hosts.len(), 500);
+    let status = assess(&wanted, &seen);
+    assert_eq!(
+        status.health,
+        Health::Healthy,
+        "{:?}",
+        status.problems.first()
+    );
+
+    let run = apply(&shared, &wanted, operator(3), Script::none()).await;
+    assert_eq!(run.text(), "done");
+    assert!(run.approved.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn five_hundred_hosts_get_a_replacement_and_the_rounds_of_a_playbook() {
     let mut wanted = intent(large(495));
     let shared = running(&wanted).await;
@@ -220,7 +251,9 @@ async fn five_hundred_hosts_are_ready_for_a_conversion() {
     };
     world.know(&wanted.spec);
     world.settle();
-    let seen = world.observe(&wanted);
+    let (seams, _handle) = Shared::new(world).operator(operator(2), Script::none());
+    let mut seen = observe(&seams, &wanted).await;
+    check_images(&seams.hosts, &wanted, &mut seen).await;
     assert_eq!(seen.hosts.len(), 500);
     let report = adoption::assess(&wanted, &seen);
     assert_eq!(
