@@ -1,7 +1,7 @@
 //! The advice of `quorate adopt` works as printed. Each of [`PARTS`] causes a problem on an existing cluster and does what the report says, with the
 //! commands and values of the report. Then the cluster has to be healthy, and ready to convert without that finding.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
@@ -29,6 +29,9 @@ const PATH_MTU: usize = 1300;
 
 /// Time limit for a condition. It covers a restart of etcd, and of the components that lose their leases meanwhile.
 const WITHIN: Duration = Duration::from_secs(150);
+
+/// Time limit for `quorate adopt` to report a repaired cluster as ready.
+const READY_WITHIN: Duration = Duration::from_secs(45);
 
 /// Embeds a certificate in `kubelet.conf` that is valid for three days, and restarts the kubelet with it.
 const EMBED_CERTIFICATE: &str = "
@@ -167,10 +170,20 @@ impl Owner<'_> {
     /// Checks that the cluster is healthy, and ready to convert without the finding.
     fn fixed(&mut self, stage: &mut Stage) -> Result<()> {
         healthy(stage, self.foreign)?;
-        let (ready, lines) = self.adopt(stage)?;
-        ensure!(lines.is_empty(), "the finding is still reported");
-        ensure!(ready, "the finding is gone, but the cluster is not ready");
-        Ok(())
+        // The API shows the status of pods with a delay, so a component may still be restarting.
+        let until = Instant::now() + READY_WITHIN;
+        loop {
+            let (ready, lines) = self.adopt(stage)?;
+            ensure!(lines.is_empty(), "the finding is still reported");
+            if ready {
+                return Ok(());
+            }
+            ensure!(
+                Instant::now() < until && !ending(),
+                "the finding is gone, but the cluster is not ready"
+            );
+            stage.say(&self.reports.pop().unwrap_or_default());
+        }
     }
 
     /// Prints the reports and the state of the cluster, and removes the problem.
