@@ -51,14 +51,6 @@ const fn official(begin: &'static str) -> Exception {
     }
 }
 
-const fn scheduled(begin: &'static str) -> Exception {
-    Exception {
-        on: &[],
-        begin,
-        why: "on which nodes cluster DNS runs is the scheduler's choice",
-    }
-}
-
 /// Allowed differences between a converted cluster and one that Quorate built.
 const EXCEPTIONS: &[Exception] = &[
     owners("file /etc/containerd/config.toml"),
@@ -77,8 +69,6 @@ const EXCEPTIONS: &[Exception] = &[
     official("image "),
     official("line /etc/kubernetes/manifests/"),
     kept("file /var/lib/quorate/conversion/"),
-    scheduled("runs /coredns"),
-    scheduled("flag /coredns "),
     Exception {
         on: &[],
         begin: "line /var/lib/kubelet/config.yaml 1 failSwapOn: ",

@@ -108,6 +108,8 @@ pub fn taken(hosts: &Bare, on: &[&str]) -> Result<BTreeSet<String>> {
                 continue;
             };
             let (program, flags) = flags.split_once(' ').unwrap_or((flags, ""));
+            // The scheduler chooses the nodes of cluster DNS, at random among equal ones.
+            let host = if program == "/coredns" { "any" } else { *host };
             all.insert(format!("{host} runs {program}"));
             all.extend(
                 flags
