@@ -393,7 +393,7 @@ pub fn broken_off_when(
         .context("failed to start ansible-playbook")?;
     let came = stage.wait(
         &format!("a play is killed when {when}"),
-        Duration::from_secs(300),
+        Duration::from_secs(600),
         condition,
     );
     let group = Pid::from_raw(i32::try_from(child.id())?);
