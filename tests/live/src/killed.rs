@@ -2,7 +2,7 @@
 //! cluster equals that of an undisturbed run.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
     time::{Duration, Instant},
@@ -206,6 +206,7 @@ fn run_until_journal(
         .stderr(log)
         .spawn()?;
     let began = Instant::now();
+    let mut sizes = BTreeMap::new();
     loop {
         if let Some(status) = child.try_wait()? {
             if !status.success() {
@@ -218,7 +219,12 @@ fn run_until_journal(
         let mut fresh = journals(stage)
             .into_iter()
             .filter(|journal| !before.contains(journal));
-        let met = |journal: &PathBuf| fs::read_to_string(journal).is_ok_and(|text| is_met(&text));
+        // Parsing an unchanged journal at every look would take a processor from the hosts.
+        let met = |journal: &PathBuf| {
+            let size = fs::metadata(journal).map_or(0, |about| about.len());
+            sizes.insert(journal.clone(), size) != Some(size)
+                && fs::read_to_string(journal).is_ok_and(|text| is_met(&text))
+        };
         if let Some(journal) = fresh.find(met) {
             until_another_stands(&journal, after_max);
             kill(Pid::from_raw(child.id() as i32), Signal::SIGKILL)?;
@@ -290,16 +296,16 @@ pub fn journals_tell(stage: &Stage, words: &[&str]) -> bool {
         .any(|journal| fs::read_to_string(journal).is_ok_and(|text| text.lines().any(tells)))
 }
 
-fn journals(stage: &Stage) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+fn journals(stage: &Stage) -> BTreeSet<PathBuf> {
+    let mut found = BTreeSet::new();
     let mut left = vec![stage.directory.join("state")];
     while let Some(directory) = left.pop() {
         for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
             let path = entry.path();
-            if path.is_dir() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 left.push(path);
             } else if path.file_name().is_some_and(|name| name == "events.jsonl") {
-                found.push(path);
+                found.insert(path);
             }
         }
     }
