@@ -136,10 +136,15 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     forward_to(hosts, &["cp-2", "cp-4", "cp-5"])?;
     let command = ["restore", &backup, "--yes", "-f", &file];
     let refused = stage.quorate(&command)?;
-    stage.check(
+    let is_named = said(&refused).contains("--accept not-proven-off=cp-3");
+    stage.check_eq(
         "a member that may still run stops the restore",
-        said(&refused).contains("not-proven-off"),
+        &(refused.status.code(), is_named),
+        &(Some(3), true),
     );
+    if !is_named {
+        stage.say(&said(&refused));
+    }
     stage.succeed(&[&command[..], &["--accept", "not-proven-off=cp-3"]].concat())?;
     let of_node =
         "kubectl --kubeconfig /etc/kubernetes/admin.conf get node cp-4 -o jsonpath={.spec.podCIDR}";
