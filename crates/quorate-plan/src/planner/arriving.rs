@@ -2,8 +2,9 @@
 //! refusing. Start at [`wait_for_hosts`].
 
 use crate::{
-    Intent, NodeName, Observation, Planning,
+    Goal, Intent, NodeName, Observation, Planning,
     plan::{Plan, Waiting},
+    quorum::Quorum,
     refusal::RefusalCode,
     seen::{Seen, Why},
     step::Place,
@@ -16,8 +17,12 @@ pub(super) fn wait_for_hosts(intent: &Intent, seen: &Observation, planning: &mut
     if !planning.waiting.is_empty() {
         return;
     }
+    // Two voters tolerate no failure, so a conversion does not wait for workers then.
+    let urgent = matches!(intent.goal, Goal::Convert { .. })
+        && matches!(Quorum::of(seen), Ok(Some(quorum)) if quorum.voter_count() == 2);
     let hosts: Vec<(&NodeName, Host<'_>)> = intent
         .machines()
+        .filter(|(node, ..)| !(urgent && intent.spec.workers.contains_key(*node)))
         .map(|(node, ..)| (node, Host::of(seen, node)))
         .collect();
     let booting = hosts.iter().any(|(_, host)| *host == Host::Boots);

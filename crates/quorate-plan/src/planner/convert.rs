@@ -12,6 +12,7 @@ pub mod image_supply;
 mod inherited;
 mod note;
 pub(super) mod obstacles;
+mod third_voter;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +66,14 @@ pub(super) fn plan(
     if let Err(refusal) = drafted {
         draft.refuse(refusal);
     }
-    draft.finish()
+    let whole = draft.finish();
+    if pause_after.is_none()
+        && third_voter::is_held_up(intent, &whole)
+        && let Ok(Some(joins)) = third_voter::plan(intent, seen)
+    {
+        return joins;
+    }
+    whole
 }
 
 /// Workers that do not respond. They cannot be switched to the endpoint now. The operator decides whether to skip them.
@@ -402,13 +410,7 @@ impl<'a> Conversion<'a> {
     }
 
     fn join(&self, draft: &mut Draft, first: &NodeName) -> Result<(), Refusal> {
-        let seen = self.foreign.seen;
-        let guarded = self.foreign.step(
-            first,
-            HostState::Guarded(state::Guarded {}),
-            Reason::Protects,
-        );
-        draft.stage(seen, "Install the empty-data guard", None, vec![guarded]);
+        guard_data(self.foreign, draft);
         let control_plane_nodes = self.foreign.intent.spec.control_plane.keys();
         let joining_nodes = control_plane_nodes
             .filter(|node| *node != first)
@@ -416,11 +418,22 @@ impl<'a> Conversion<'a> {
             .collect();
         self.convergence
             .exchange(draft, first, joining_nodes, Vec::new())?;
-        let spread = HostState::DnsSpread(state::DnsSpread {});
-        let step = self.foreign.step(first, spread, Reason::Converts);
-        draft.stage(seen, "Spread cluster DNS", None, vec![step]);
+        spread_dns(self.foreign, draft);
         Ok(())
     }
+}
+
+fn guard_data(foreign: &Foreign<'_>, draft: &mut Draft) {
+    let guarded = HostState::Guarded(state::Guarded {});
+    let step = foreign.step(&foreign.original.name, guarded, Reason::Protects);
+    let title = "Install the empty-data guard";
+    draft.stage(foreign.seen, title, None, vec![step]);
+}
+
+fn spread_dns(foreign: &Foreign<'_>, draft: &mut Draft) {
+    let spread = HostState::DnsSpread(state::DnsSpread {});
+    let step = foreign.step(&foreign.original.name, spread, Reason::Converts);
+    draft.stage(foreign.seen, "Spread cluster DNS", None, vec![step]);
 }
 
 /// Changes kube-proxy's configuration, then restarts kube-proxy on one node, then on the others.

@@ -101,6 +101,39 @@ pub(super) fn peer_urls(
 pub(super) fn all(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
     let mut found = Vec::new();
     begun_by_us(foreign, &mut found)?;
+    configuration(foreign, &mut found)?;
+    api_version(foreign, &mut found);
+    kubeadm_version(foreign, &mut found)?;
+    certificates(foreign, &mut found)?;
+    expiring(foreign, &mut found)?;
+    blocked(foreign, &mut found)?;
+    copies(foreign, &mut found)?;
+    room_for_backup(foreign, &mut found)?;
+    nodes(foreign, &mut found)?;
+    proxy(foreign, &mut found)?;
+    shared_address(foreign, &mut found)?;
+    health_check(foreign, &mut found)?;
+    unknowns(foreign, &mut found)?;
+    pod_network(foreign, &mut found);
+    Ok(found)
+}
+
+/// The obstacles with which a join cannot work, or would give the new node other settings than the cluster has.
+///
+/// # Errors
+/// Like [`all`].
+pub(super) fn of_joins(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
+    let mut found = Vec::new();
+    begun_by_us(foreign, &mut found)?;
+    configuration(foreign, &mut found)?;
+    api_version(foreign, &mut found);
+    certificates(foreign, &mut found)?;
+    blocked(foreign, &mut found)?;
+    pod_network(foreign, &mut found);
+    Ok(found)
+}
+
+fn configuration(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Refusal> {
     let adopted = foreign.adopted()?;
     let addresses = adopted.other_addresses(foreign.original.address);
     for one in adopted.obstacles().into_iter().chain(addresses) {
@@ -112,17 +145,10 @@ pub(super) fn all(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
             fixable: one.fixable,
         });
     }
-    versions(foreign, &mut found)?;
-    certificates(foreign, &mut found)?;
-    expiring(foreign, &mut found)?;
-    blocked(foreign, &mut found)?;
-    copies(foreign, &mut found)?;
-    room_for_backup(foreign, &mut found)?;
-    nodes(foreign, &mut found)?;
-    proxy(foreign, &mut found)?;
-    shared_address(foreign, &mut found)?;
-    health_check(foreign, &mut found)?;
-    unknowns(foreign, &mut found)?;
+    Ok(())
+}
+
+fn pod_network(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) {
     match foreign.intent.spec.network.cni {
         Cni::None => {}
         Cni::Flannel | Cni::Manifest { .. } => found.push(obstacle(
@@ -131,7 +157,6 @@ pub(super) fn all(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Refusal> {
             "the cluster already has one: write `cni: none`",
         )),
     }
-    Ok(found)
 }
 
 /// Refuses a cluster that already had several control-plane nodes. Several voters are only expected at the end of a conversion that Quorate started.
@@ -149,7 +174,7 @@ fn begun_by_us(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Mi
     Ok(())
 }
 
-fn versions(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing> {
+fn api_version(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) {
     let wanted = &foreign.intent.spec.kubernetes;
     let running = &foreign.api.version;
     if running != wanted {
@@ -159,6 +184,10 @@ fn versions(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missi
             wanted: wanted.clone(),
         });
     }
+}
+
+fn kubeadm_version(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing> {
+    let wanted = &foreign.intent.spec.kubernetes;
     match foreign.facts.conversion()?.kubeadm.get()? {
         None => found.push(obstacle(
             format!("kubeadm on {}", foreign.original.name),
