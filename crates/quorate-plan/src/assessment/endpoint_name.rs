@@ -3,7 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Judge;
-use crate::{NodeName, observation::EndpointAnswer, seen::Missing, spec::BalancerSpec};
+use crate::{
+    NodeName,
+    observation::{EndpointAnswer, EndpointView},
+    seen::Missing,
+    spec::BalancerSpec,
+};
 
 impl Judge<'_> {
     pub(super) fn endpoint(&mut self) {
@@ -29,7 +34,8 @@ impl Judge<'_> {
                         ),
                     ),
                     EndpointAnswer::Nobody => {
-                        self.problem(node, format!("{name} does not respond"));
+                        let cause = self.why_silent(node, view).unwrap_or_default();
+                        self.problem(node, format!("{name} does not respond{cause}"));
                     }
                     // The host is not in the cluster yet, which is reported separately.
                     EndpointAnswer::Unverified => {}
@@ -40,6 +46,39 @@ impl Judge<'_> {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Why the endpoint does not respond to this node although it responds to another one, as the rest of a sentence. `None`: it responds to none.
+    fn why_silent(&self, node: &NodeName, view: &EndpointView) -> Option<String> {
+        let spec = &self.intent.spec;
+        let nodes = spec.workers.keys().chain(spec.control_plane.keys());
+        let answered = nodes.filter_map(|other| {
+            let theirs = self.seen.host(other).ok()?.endpoint.get().ok()?.as_ref()?;
+            matches!(theirs.answer, EndpointAnswer::Apiserver(_)).then_some((other, theirs))
+        });
+        // A node that uses the same addresses is the better comparison.
+        let (other, theirs) =
+            answered.min_by_key(|(_, theirs)| theirs.resolves != view.resolves)?;
+        let serves = matches!(self.seen.api_at(node), Ok(Some(api)) if api.readyz.ready);
+        let managed_elsewhere = matches!(
+            spec.balancer,
+            BalancerSpec::External | BalancerSpec::Nlb { .. }
+        );
+        let cause = if theirs.resolves != view.resolves {
+            let source = match view.hosts_lines.get().map(|lines| lines.first()) {
+                Ok(Some(line)) => format!("line {} of /etc/hosts", line.number),
+                Ok(None) if !spec.hosts_file => "DNS".to_owned(),
+                Ok(None) | Err(_) => "/etc/hosts or DNS".to_owned(),
+            };
+            let addresses: Vec<String> = view.resolves.iter().map(ToString::to_string).collect();
+            format!("here {source} points the name to {}", addresses.join(", "))
+        } else if serves && managed_elsewhere {
+            "the load balancer probably does not forward a node's connections to that node itself (no hairpin): see `quorate explain endpoint-hairpin`".to_owned()
+        } else {
+            "both use the same address: check this node's routes and the firewalls on the way"
+                .to_owned()
+        };
+        Some(format!(", but it does to {other}: {cause}"))
     }
 
     /// Reports hosts whose clients fail together with one control-plane node, because the endpoint's name points to that node.
