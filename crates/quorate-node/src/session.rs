@@ -417,6 +417,7 @@ mod tests {
             oom_score_adjustable: true,
             swap: false,
             lacks_runc: false,
+            lacks_ctr: false,
             lacks_package_manager: false,
             enforces_selinux: false,
             containerd: None,

@@ -438,6 +438,9 @@ pub struct Machine {
     /// Whether the program `runc`, which the system's packages install, is known to be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_runc: bool,
+    /// Whether the host is known to have containerd, but not its client `ctr`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_ctr: bool,
     /// Whether both apt and dnf are known to be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_package_manager: bool,

@@ -60,6 +60,8 @@ pub(super) fn look(paths: &Paths, binary: &str) -> Result<Machine, FileError> {
         oom_score_adjustable: has_capability(&status, CAP_SYS_RESOURCE),
         swap: text(paths, "/proc/swaps")?.lines().count() > 1,
         lacks_runc: !crate::command::installed(paths, "runc"),
+        lacks_ctr: crate::command::installed(paths, "containerd")
+            && !crate::command::installed(paths, "ctr"),
         lacks_package_manager: !["apt-get", "dnf"]
             .into_iter()
             .any(|program| crate::command::installed(paths, program)),
@@ -241,6 +243,11 @@ mod tests {
         assert!(seen.lacks_runc);
         machine.write("/usr/sbin/runc", "");
         assert!(!look(&machine.paths, "hash").unwrap().lacks_runc);
+        assert!(!seen.lacks_ctr);
+        machine.write("/usr/sbin/containerd", "");
+        assert!(look(&machine.paths, "hash").unwrap().lacks_ctr);
+        machine.write("/usr/sbin/ctr", "");
+        assert!(!look(&machine.paths, "hash").unwrap().lacks_ctr);
         std::fs::remove_file(machine.paths.at("/proc/swaps")).unwrap();
         let err = look(&machine.paths, "hash").unwrap_err();
         assert!(err.to_string().contains("/proc/swaps"), "{err}");

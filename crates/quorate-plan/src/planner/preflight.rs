@@ -234,7 +234,8 @@ fn requirements(
     Ok(())
 }
 
-/// Official components need a package manager. A containerd that the host has is kept, so it has to be recent enough. `runs`: a node still needs it.
+/// Official components need a package manager. A containerd that the host has is kept, so it has to be recent enough and have `ctr`.
+/// `runs`: a node still needs it.
 fn for_official_components(
     node: &NodeName,
     kubernetes: &str,
@@ -254,6 +255,12 @@ fn for_official_components(
         unfit(
             "apt or dnf, for `components.source: official`".into(),
             format!("neither on {}: use `source: bundle`", machine.os),
+        );
+    }
+    if machine.lacks_ctr {
+        unfit(
+            "containerd's client `ctr`, which imports and pins images".into(),
+            "containerd without it: install the `ctr` of that containerd's release in /usr/local/bin there".into(),
         );
     }
     let needs_second = Version::parse(kubernetes)

@@ -75,6 +75,7 @@ pub fn empty(name: &str) -> HostFacts {
             oom_score_adjustable: true,
             swap: false,
             lacks_runc: false,
+            lacks_ctr: false,
             lacks_package_manager: false,
             enforces_selinux: false,
             containerd: None,

@@ -58,6 +58,8 @@ pub struct Hardware {
     pub disk_free_bytes: u64,
     /// Whether `runc` is missing.
     pub lacks_runc: bool,
+    /// Whether containerd is installed without `ctr`.
+    pub lacks_ctr: bool,
     /// Whether apt and dnf are missing.
     pub lacks_package_manager: bool,
     /// Whether SELinux is enforcing.
@@ -93,6 +95,7 @@ impl Default for Hardware {
             memory_bytes: 4 << 30,
             disk_free_bytes: 40 << 30,
             lacks_runc: false,
+            lacks_ctr: false,
             lacks_package_manager: false,
             enforces_selinux: false,
             containerd: None,

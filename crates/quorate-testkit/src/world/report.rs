@@ -125,6 +125,7 @@ impl World {
             oom_score_adjustable: kind.oom_score_adjustable,
             swap: kind.swap,
             lacks_runc: hardware.lacks_runc,
+            lacks_ctr: hardware.lacks_ctr,
             lacks_package_manager: hardware.lacks_package_manager,
             enforces_selinux: hardware.enforces_selinux,
             containerd: hardware.containerd.clone(),

@@ -28,6 +28,12 @@ fn refused(kubernetes: &str, change: fn(&mut Hardware)) -> String {
 }
 
 #[test]
+fn a_containerd_that_is_kept_needs_ctr() {
+    let said = refused("1.36.3", |host| host.lacks_ctr = true);
+    assert!(said.contains("containerd's client `ctr`"), "{said}");
+}
+
+#[test]
 fn a_package_manager_and_no_runc() {
     assert_eq!(refused("1.36.3", |host| host.lacks_runc = true), "");
     let said = refused("1.36.3", |host| host.lacks_package_manager = true);
