@@ -6,6 +6,7 @@ use std::{
     fs,
     io::{self, Write as _},
     num::NonZeroU16,
+    ops::Range,
     os::unix::fs::PermissionsExt as _,
     path::Path,
     process::Command,
@@ -68,30 +69,95 @@ fn an_extracted_archive_passes_sha256sum() {
     assert!(matches!(again, Err(ArchiveError::Write(..))));
 }
 
+/// Where a tar file has the content of its files.
+fn content_ranges(tar: &[u8]) -> Vec<Range<usize>> {
+    let (mut archive, mut ranges) = (tar::Archive::new(tar), Vec::new());
+    for entry in archive.entries().unwrap() {
+        let entry = entry.unwrap();
+        let start = entry.raw_file_position() as usize;
+        ranges.push(start..start + entry.size() as usize);
+    }
+    ranges
+}
+
+/// The kind of [`mutate_plaintext`] that raises the format.
+const NEWER_FORMAT: usize = 5;
+
+/// Changes an archive in one of six ways. None changes only padding, which a reader may ignore.
+fn mutate_plaintext(plain: &[u8], kind: usize, random: usize, bit: u8) -> Vec<u8> {
+    let mut tar = zstd::decode_all(plain).unwrap();
+    let files = content_ranges(&tar);
+    let (file, within) = (&files[random % files.len()], random / files.len());
+    match kind {
+        0 => return plain[..random % plain.len()].to_vec(),
+        1 => {
+            let flipped = |at: usize| {
+                let mut bytes = plain.to_vec();
+                bytes[at % plain.len()] ^= bit;
+                bytes
+            };
+            let is_harmless = |bytes: &[u8]| {
+                zstd::decode_all(bytes).is_ok_and(|other| {
+                    let mut files = files.iter();
+                    files.all(|file| other.get(file.clone()) == tar.get(file.clone()))
+                })
+            };
+            let mut candidates = (random..random + plain.len()).map(flipped);
+            return candidates.find(|bytes| !is_harmless(bytes)).unwrap();
+        }
+        2 => tar.truncate(random % files.last().unwrap().end),
+        3 => tar[file.start + within % file.len()] ^= bit,
+        // A header has 512 bytes, and begins with a name of at least ten.
+        4 => tar[file.start - 512 + within % 10] ^= bit,
+        _ => {
+            let format = b"\"format\": 2";
+            let at = tar.windows(format.len()).position(|bytes| bytes == format);
+            tar[at.unwrap() + format.len() - 1] = b'3' + (random % 7) as u8;
+        }
+    }
+    zstd::encode_all(tar.as_slice(), 1).unwrap()
+}
+
+/// age rejects the 1,250 mutations of the ciphertext. The other 750 are encrypted correctly, so that the archive's own checks have to find them.
 #[test]
 fn no_mutation_of_an_archive_is_accepted() {
     let (text, recipient) = Identities::generate();
     let identities = Identities::parse(Path::new("key"), &text).unwrap();
-    let mut writer = keys::encrypt(&[recipient], Vec::new()).unwrap();
-    writer.write_all(&plain()).unwrap();
-    let original = writer.finish().unwrap();
+    let recipients = [recipient];
+    let encrypt = |bytes: &[u8]| {
+        let mut writer = keys::encrypt(&recipients, Vec::new()).unwrap();
+        writer.write_all(bytes).unwrap();
+        writer.finish().unwrap()
+    };
     let open = |bytes: &[u8]| -> Result<Contents, Box<dyn Error>> {
         Ok(archive::read(identities.decrypt(bytes)?, None)?)
     };
+    let plain = plain();
+    let original = encrypt(&plain);
     open(&original).unwrap();
+    // Compressing it again is no damage by itself.
+    let tar = zstd::decode_all(plain.as_slice()).unwrap();
+    open(&encrypt(&zstd::encode_all(tar.as_slice(), 1).unwrap())).unwrap();
     let mut seed = 1u64;
-    for round in 0..2000 {
+    for round in 0..2000usize {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        let at = (seed >> 33) as usize % original.len();
+        let (random, bit) = ((seed >> 33) as usize, 1u8 << (round / 16 % 8));
+        let (kind, at) = (round % 16, random % original.len());
         let mut bytes = original.clone();
-        match round % 5 {
-            0 => bytes[at] ^= 1 << (round % 8),
-            1 => bytes.truncate(at),
-            2 => bytes.insert(at, 0),
-            3 => drop(bytes.remove(at)),
+        match kind {
+            0..6 => bytes = encrypt(&mutate_plaintext(&plain, kind, random, bit)),
+            6 | 7 => bytes[at] ^= bit,
+            8 | 9 => bytes.truncate(at),
+            10 | 11 => bytes.insert(at, 0),
+            12 | 13 => drop(bytes.remove(at)),
             _ => bytes.extend_from_slice(&original[at..]),
         }
-        assert!(open(&bytes).is_err(), "round {round}, byte {at}");
+        let Err(error) = open(&bytes) else {
+            panic!("round {round} of kind {kind} is accepted");
+        };
+        if kind == NEWER_FORMAT {
+            assert!(error.to_string().contains("install a newer"), "{error}");
+        }
     }
 }
 
