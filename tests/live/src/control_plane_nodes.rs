@@ -99,6 +99,37 @@ pub fn broken_off(stage: &mut Stage) -> Result<()> {
     control_plane_nodes.nothing_to_do(stage)
 }
 
+/// Names exactly these control-plane nodes in a cluster file.
+pub fn want(stage: &Stage, file: &str, control_plane_nodes: &[&str]) -> Result<()> {
+    let path = stage.directory.join(file);
+    let hosts: Vec<String> = control_plane_nodes
+        .iter()
+        .map(|name| format!("{{ name: {name} }}"))
+        .collect();
+    let wanted = format!("controlPlane: {{ hosts: [{}] }}", hosts.join(", "));
+    let text: String = fs::read_to_string(&path)?
+        .lines()
+        .map(|line| {
+            let line = if line.starts_with("controlPlane:") {
+                wanted.as_str()
+            } else {
+                line
+            };
+            format!("{line}\n")
+        })
+        .collect();
+    Ok(fs::write(&path, text)?)
+}
+
+/// The status of the load balancer on `lb-1`.
+pub fn balancer_status(hosts: &Bare) -> Result<Value> {
+    let status = hosts.run(
+        "lb-1",
+        "$(readlink /proc/$(pgrep -o ^quorate-)/exe) lb status -o json",
+    )?;
+    Ok(serde_json::from_str(&status)?)
+}
+
 type Parts = Vec<(&'static str, crate::load::Moment)>;
 
 /// A cluster of local hosts whose control-plane nodes change.
@@ -111,7 +142,13 @@ pub struct ControlPlaneNodes {
 impl ControlPlaneNodes {
     /// Creates a cluster with three control-plane nodes and a worker.
     pub fn begin(stage: &mut Stage, name: &str, subnet: &str) -> Result<Self> {
+        Self::begin_with(stage, name, subnet, "")
+    }
+
+    /// Like [`Self::begin`], with more lines in the cluster file.
+    pub fn begin_with(stage: &mut Stage, name: &str, subnet: &str, lines: &str) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, 3, 1)?;
+        fs::write(&file, fs::read_to_string(&file)? + lines)?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
         let control_plane_nodes = Self {
             hosts: Bare::open(name)?,
@@ -246,24 +283,7 @@ impl ControlPlaneNodes {
 
     /// Changes the control-plane nodes in the cluster file.
     pub fn want(&self, stage: &Stage, control_plane_nodes: &[&str]) -> Result<()> {
-        let path = stage.directory.join(&self.file);
-        let hosts: Vec<String> = control_plane_nodes
-            .iter()
-            .map(|name| format!("{{ name: {name} }}"))
-            .collect();
-        let wanted = format!("controlPlane: {{ hosts: [{}] }}", hosts.join(", "));
-        let text: String = fs::read_to_string(&path)?
-            .lines()
-            .map(|line| {
-                let line = if line.starts_with("controlPlane:") {
-                    wanted.as_str()
-                } else {
-                    line
-                };
-                format!("{line}\n")
-            })
-            .collect();
-        Ok(fs::write(&path, text)?)
+        want(stage, &self.file, control_plane_nodes)
     }
 
     /// Waits until Quorate has declared an unresponsive node dead. Only then does a dry run of `replace` succeed.
@@ -351,11 +371,7 @@ impl ControlPlaneNodes {
 
     /// The backends to which the load balancer forwards, according to its status.
     fn backends(&self) -> Result<BTreeSet<String>> {
-        let status = self.hosts.run(
-            "lb-1",
-            "$(readlink /proc/$(pgrep -o ^quorate-)/exe) lb status -o json",
-        )?;
-        let status: Value = serde_json::from_str(&status)?;
+        let status = balancer_status(&self.hosts)?;
         let backends = status["backends"].as_array().into_iter().flatten();
         let sent_to = backends.filter(|one| one["leaving"] != true && one["state"] == "up");
         Ok(sent_to

@@ -1,7 +1,7 @@
 //! The owner encrypts Secrets at rest, as Kubernetes' documentation describes. Then all control-plane nodes are lost, and one archive restores them.
-//! At last a new node replaces one of them.
+//! The archive also brings back the audit policy and the admission configuration. At last a new node replaces one of the nodes.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use anyhow::Result;
 use quorate_testkit::conform::Happened;
@@ -13,6 +13,7 @@ use crate::{
     control_plane_nodes::ControlPlaneNodes,
     judge::ETCDCTL,
     restore::{NODES, destroy, populate, restored, write},
+    settings::FILES,
     stage::{Stage, said},
     upgrade::KUBECTL,
 };
@@ -22,12 +23,17 @@ const NAME: &str = "live-encrypted";
 const FOLDER: &str = "/etc/kubernetes/enc";
 const CONFIGURATION: &str = "/etc/kubernetes/enc/enc.yaml";
 
+const SETTINGS: &str = "apiServer: { auditPolicy: audit.yaml, admissionConfig: admission.yaml }\n";
+
 const FLAG: &str = "encryption-provider-config";
 const WITHIN: Duration = Duration::from_secs(180);
 
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let cluster = ControlPlaneNodes::begin(stage, NAME, "172.31.122.0/24")?;
+    for (name, text) in FILES {
+        fs::write(stage.directory.join(name), text)?;
+    }
+    let cluster = ControlPlaneNodes::begin_with(stage, NAME, "172.31.122.0/24", SETTINGS)?;
     let (file, hosts) = (cluster.file(), cluster.hosts());
     let key = encrypt(stage, hosts)?;
     healthy(stage, file, WITHIN)?;
@@ -39,6 +45,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         said(&output).contains("decrypt"),
     );
     let backup = String::from_utf8(output.stdout)?.trim().to_owned();
+    settings_are_saved(stage, &backup)?;
+    // From here on only the archive has the settings.
+    fs::write(file, fs::read_to_string(file)?.replace(SETTINGS, ""))?;
 
     let newer = write(stage, "newer")?;
     destroy(stage, file, &NODES)?;
@@ -50,6 +59,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         hosts.holds("cp-1", &stored),
     );
     decrypt(stage, hosts, &NODES);
+    settings_are_in_effect(stage, hosts);
     cluster.judge(stage, &NODES)?;
 
     // The model knows neither a restored cluster nor the copied file.
@@ -70,6 +80,43 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&replace)?;
     decrypt(stage, hosts, &nodes);
     backups::no_secret_outside(stage, hosts, &nodes, &key)
+}
+
+fn settings_are_saved(stage: &mut Stage, backup: &str) -> Result<()> {
+    stage.succeed(&["backup", "unpack", backup, "unpacked"])?;
+    let unpacked = stage.directory.join("unpacked");
+    let folders = fs::read_dir(unpacked.join("files/etc/kubernetes/settings"));
+    let folders: Vec<_> = folders.into_iter().flatten().flatten().collect();
+    for (name, content) in [
+        ("audit.yaml", "Metadata"),
+        ("admission.yaml", "PodSecurity"),
+        ("pod-security.yaml", "baseline"),
+    ] {
+        let is_saved = folders.iter().any(|folder| {
+            fs::read_to_string(folder.path().join(name)).is_ok_and(|text| text.contains(content))
+        });
+        stage.check(&format!("the archive has {name}"), is_saved);
+    }
+    Ok(fs::remove_dir_all(unpacked)?)
+}
+
+/// The API server of each node refuses a privileged pod, and logs that request.
+fn settings_are_in_effect(stage: &mut Stage, hosts: &Bare) {
+    let privileged = format!(
+        "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes run audited-pod --image=none --privileged --dry-run=server 2>&1 || true"
+    );
+    let logged = "grep -q audited-pod /var/log/kubernetes/audit/audit.log";
+    for node in NODES {
+        let answer = hosts.run(node, &privileged).unwrap_or_default();
+        stage.check(
+            &format!("admission is in effect on {node}: {}", answer.trim()),
+            answer.contains("violates PodSecurity"),
+        );
+        let what = format!("the audit policy is in effect on {node}");
+        stage.wait(&what, Duration::from_secs(10), |_| {
+            hosts.holds(node, logged)
+        });
+    }
 }
 
 fn decrypt(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {

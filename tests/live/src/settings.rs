@@ -12,7 +12,7 @@ use crate::{
 
 const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 
-const FILES: [(&str, &str); 4] = [
+pub const FILES: [(&str, &str); 4] = [
     (
         "audit.yaml",
         "apiVersion: audit.k8s.io/v1\nkind: Policy\n\
