@@ -252,7 +252,7 @@ const CASES: &[Case] = &[
         full: true,
         budget_s: 450,
         kubernetes: None,
-        about: "Secrets are encrypted at rest; all control-plane nodes are lost and restored from one archive, then one is replaced",
+        about: "with encryption at rest, audit and admission, all control-plane nodes are lost and restored from one archive, then one is replaced",
         run: restore_encrypted::run,
     },
     Case {
@@ -268,7 +268,7 @@ const CASES: &[Case] = &[
         full: true,
         budget_s: 480,
         kubernetes: None,
-        about: "three of five control-plane nodes are lost, and the cluster is recovered from the other two",
+        about: "three of five control-plane nodes are lost, and the cluster is recovered from the other two; an old member returns",
         run: restore_five::run,
     },
     Case {

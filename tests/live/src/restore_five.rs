@@ -1,4 +1,5 @@
 //! Three of five control-plane nodes are lost, and one of the two survivors was off during the last writes. The recovery has to keep them.
+//! One lost node keeps its disk, and returns afterwards.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,8 +10,9 @@ use crate::{
     bare::Bare,
     bring_up::healthy,
     continuity::Continuity,
-    judge::{Api, ETCDCTL, leader},
-    restore::destroy,
+    control_plane_nodes::{balancer_status, want},
+    judge::{Api, ETCDCTL, leader, members},
+    restore::{self, destroy},
     stage::{Stage, said},
     upgrade::KUBECTL,
 };
@@ -18,6 +20,9 @@ use crate::{
 const NAME: &str = "live-recover-five";
 const NODES: [&str; 5] = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
 const LOST: [&str; 3] = ["cp-3", "cp-4", "cp-5"];
+const REINSTALLED: [&str; 2] = ["cp-3", "cp-4"];
+const RETURNS: &str = "cp-5";
+const RECOVERED: [&str; 5] = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-6"];
 const REVISION: &str = "jsonpath={.metadata.resourceVersion}";
 const WRITES: usize = 5;
 const WITHIN: Duration = Duration::from_secs(120);
@@ -45,7 +50,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.wait("etcd has no leader", WITHIN, |_| {
         hosts.holds(ahead, &has_no_leader)
     });
-    destroy(stage, &file, &LOST)?;
+    destroy(stage, &file, &REINSTALLED)?;
+    want(stage, &file, &RECOVERED)?;
     hosts.power_on(behind)?;
     hosts.booted(behind)?;
 
@@ -90,13 +96,64 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         WITHIN,
         |stage| {
             api.serving(stage)
-                .is_ok_and(|serving| serving.len() == NODES.len())
+                .is_ok_and(|serving| serving.len() == RECOVERED.len())
         },
     );
     healthy(stage, &file, WITHIN)?;
     // The model does not know a restored cluster.
     stage.tell(NAME, Happened::ByHand);
-    api.whole(stage, &hosts, &NODES, &[])
+    api.whole(stage, &hosts, &RECOVERED, &[])?;
+    old_member_returns(stage, &hosts, &api)
+}
+
+/// Starts the lost node with its old data. Its certificates are valid, and four of the peers that it knows run at their old addresses.
+fn old_member_returns(stage: &mut Stage, hosts: &Bare, api: &Api) -> Result<()> {
+    const LOGS: &str = "/var/log/pods/kube-system_etcd-*/etcd/*.log";
+    let peers = &RECOVERED[..4];
+    let rejections = |node: &str| {
+        let count = format!("cat {LOGS} | grep -c 'cluster ID mismatch' || true");
+        hosts.run(node, &count).ok()?.trim().parse::<u64>().ok()
+    };
+    let node = ["get", "node", RETURNS, "--ignore-not-found", "-o", "name"];
+    let node = api.kubectl(stage, &node)?;
+    stage.check_eq("the lost node has no Node", &node.as_str(), &"");
+    stage.check("its host stays off", !hosts.holds(RETURNS, "true"));
+    let before = (members(hosts, "cp-1")?, api.serving(stage)?);
+    let earlier: Vec<Option<u64>> = peers.iter().map(|node| rejections(node)).collect();
+
+    hosts.power_on(RETURNS)?;
+    let is_rejected = stage.wait("each recovered peer rejects the old member", WITHIN, |_| {
+        let mut counts = peers.iter().zip(&earlier);
+        counts.all(|(node, earlier)| rejections(node) > Some(earlier.unwrap_or(0)))
+    });
+    if !is_rejected {
+        for node in [RETURNS, "cp-1"] {
+            let log = hosts.run(node, &format!("tail -n 15 {LOGS}"));
+            stage.say(&format!("etcd on {node}: {log:?}"));
+        }
+    }
+    let written = restore::write(stage, "after-the-return");
+    stage.check(&format!("a write works: {written:?}"), written.is_ok());
+    let after = (members(hosts, "cp-1")?, api.serving(stage)?);
+    stage.check_eq(
+        "etcd's members and the `kubernetes` service are unchanged",
+        &after,
+        &before,
+    );
+    // Backends that are down count too: the old API server must get no traffic even if it became ready.
+    let status = balancer_status(hosts)?;
+    let backends = status["backends"].as_array().into_iter().flatten();
+    let mut backends: Vec<&str> = backends
+        .filter(|one| one["leaving"] != true)
+        .filter_map(|one| one["name"].as_str())
+        .collect();
+    backends.sort_unstable();
+    stage.check_eq(
+        "the endpoint has only the recovered nodes",
+        &backends,
+        &RECOVERED.to_vec(),
+    );
+    Ok(())
 }
 
 /// Creates ConfigMaps through the API server of a node, so that its etcd member has applied them. Returns the acknowledged ones with their revisions.
