@@ -13,6 +13,7 @@
 //! | `names=full` | node names have a domain, as in `cp-1.example.org` |
 //! | `kubernetes=1.36.0`, `bundle=1.36.0` | the version in the file, and that of the components |
 //! | `source=bundle`, `source=official` | where the components come from |
+//! | `backups=false`, `backups=default` | the file has `backups: false`, or no such key |
 //! | `endpoint=NAME` | the endpoint's name |
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ use quorate_plan::{
 
 use crate::fixture::{Cluster, KUBERNETES, TARGET_GROUP};
 
+const NO_BACKUPS: &str = "backups: false\n";
+
 /// The settings of a cluster file. They are kept until a later line changes them.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -33,6 +36,7 @@ pub struct Settings {
     pub bundle: String,
     components: &'static str,
     endpoint: String,
+    backups: &'static str,
 }
 
 impl Default for Settings {
@@ -43,6 +47,7 @@ impl Default for Settings {
             bundle: KUBERNETES.into(),
             components: "path: bundle",
             endpoint: "api.demo.internal".into(),
+            backups: NO_BACKUPS,
         }
     }
 }
@@ -76,6 +81,8 @@ impl Settings {
                 ("bundle", _) => value.clone_into(&mut self.bundle),
                 ("source", "bundle") => self.components = "path: bundle",
                 ("source", "official") => self.components = "source: official",
+                ("backups", "false") => self.backups = NO_BACKUPS,
+                ("backups", "default") => self.backups = "",
                 ("endpoint", _) => value.clone_into(&mut self.endpoint),
                 ("swap", "none") => cluster.swaps = [(0, 0); 2],
                 ("swap", _) => {
@@ -133,8 +140,8 @@ impl Settings {
         };
         format!(
             "apiVersion: quorate/v1\nname: demo\nkubernetes: {}\n{nodes}network: {{ cni: {cni} }}\n\
-             components: {{ {} }}\n",
-            self.kubernetes, self.components
+             components: {{ {} }}\n{}",
+            self.kubernetes, self.components, self.backups
         )
     }
 

@@ -65,7 +65,7 @@ fn file(workers: usize) -> String {
         (1..=count).map(host).collect()
     };
     format!(
-        "apiVersion: quorate/v1\nname: large\ncontrolPlane:\n  hosts:\n{}workers:\n  hosts:\n{}\
+        "apiVersion: quorate/v1\nname: large\nbackups: false\ncontrolPlane:\n  hosts:\n{}workers:\n  hosts:\n{}\
          endpoint:\n  host: api.example.org\n  balancer:\n    hosts:\n    - {{ name: lb-1, address: 10.3.0.1 }}\n    - {{ name: lb-2, address: 10.3.0.2 }}\n\
          provider: {{ kind: ssh }}\ncomponents: {{ source: bundle, path: bundle }}\n\
          network: {{ pods: 10.128.0.0/12 }}\n",

@@ -42,6 +42,8 @@ pub struct ClusterFile {
     pub path: PathBuf,
     /// The content of the file.
     pub spec: Spec,
+    /// The file has no `backups`, so a new cluster gets the default schedule.
+    pub default_backups: bool,
     /// Warnings about the file, which is valid nevertheless.
     pub warnings: Vec<Diagnostic>,
     /// The operator's folders.
@@ -153,6 +155,7 @@ impl ClusterFile {
         Ok(Self {
             path,
             spec,
+            default_backups: !spec::mentions_backups(&text),
             warnings,
             directories,
             backup: BackupPlace::default(),

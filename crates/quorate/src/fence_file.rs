@@ -78,6 +78,7 @@ impl FenceFile {
     /// The cluster of the lock, with the data that is needed to connect to it.
     pub fn cluster(&self, directories: Directories) -> ClusterFile {
         ClusterFile {
+            default_backups: false,
             backup: self.backup.clone(),
             ..cluster_of(&self.cluster_file, &self.claim.intent, directories)
         }

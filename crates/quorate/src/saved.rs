@@ -118,6 +118,7 @@ pub fn write_saved(path: &Path, what: &str, kept: &impl Serialize) -> Result<(),
 /// The cluster of a saved intent, with the data that is needed to connect to it.
 pub fn cluster_of(file: &Path, intent: &Intent, directories: Directories) -> ClusterFile {
     ClusterFile {
+        default_backups: false,
         restore: Default::default(),
         path: file.to_owned(),
         spec: intent.spec.clone(),

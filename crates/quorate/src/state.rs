@@ -122,6 +122,11 @@ impl ClusterState {
         self.root.join("masters.json")
     }
 
+    /// An empty file that exists from the start of a cluster's creation until the cluster has its backup schedule.
+    pub fn schedule_pending(&self) -> PathBuf {
+        self.root.join("schedule-pending")
+    }
+
     /// Encrypted backups of the cluster's hosts.
     pub fn backups(&self) -> PathBuf {
         self.root.join("backups")

@@ -178,7 +178,7 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
         .collect();
     let larger = text.replace("workers:\n", &format!("{added}workers:\n"));
     anyhow::ensure!(larger != text, "the cluster file has workers");
-    fs::write(file, larger + "backups: {}\n")?;
+    fs::write(file, larger.replace("backups: false", "backups: {}"))?;
     trust(stage, hosts, file, &LATER)?;
 
     hosts.power_off("cp-3")?;
@@ -282,7 +282,7 @@ pub fn trust(stage: &mut Stage, hosts: &Bare, file: &str, which: &[(&str, u8)]) 
 fn files(stage: &mut Stage, hosts: &Bare, ops_key: &str) -> Result<String> {
     let root_key = hosts.identity("cp-1")?.display().to_string();
     let text = format!(
-        "apiVersion: quorate/v1\n\
+        "apiVersion: quorate/v1\nbackups: false\n\
          name: {NAME}\n\
          endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: 172.31.70.201 }}] }}\n\
          controlPlane:\n  hosts:\n  \

@@ -28,7 +28,7 @@ const HOSTS: [(&str, u8); 5] = [
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, &format!("{NETWORK}.0/24"), &HOSTS)?;
     let text = format!(
-        "apiVersion: quorate/v1\n\
+        "apiVersion: quorate/v1\nbackups: false\n\
          name: {NAME}\n\
          kubernetes: {}\n\
          endpoint:\n  host: api.{NAME}.internal\n  hostsFile: managed\n  \

@@ -282,7 +282,7 @@ fn let_go(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
 fn file(stage: &mut Stage, hosts: &Bare, repositories: &Repositories) -> Result<String> {
     let root_key = hosts.identity("cp-1")?.display().to_string();
     let text = format!(
-        "apiVersion: quorate/v1\n\
+        "apiVersion: quorate/v1\nbackups: false\n\
          name: {NAME}\n\
          endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: 172.31.74.201 }}] }}\n\
          controlPlane:\n  hosts:\n  \

@@ -53,7 +53,7 @@ struct File {
 impl File {
     fn new(stage: &Stage, hosts: &Bare) -> Result<Self> {
         let text = format!(
-            "apiVersion: quorate/v1\n\
+            "apiVersion: quorate/v1\nbackups: false\n\
              name: {NAME}\n\
              kubernetes: 1.35.4\n\
              endpoint:\n  host: api.live-bad.internal\n  hostsFile: managed\n  balancer: {{ hosts: [{{ name: lb-1, address: 172.31.63.201 }}] }}\n\
@@ -349,7 +349,7 @@ impl Case {
             "local.yaml",
             &self.file.text,
             &format!(
-                "apiVersion: quorate/v1\nname: {NAME}\ncontrolPlane: {{ count: 1 }}\nprovider: {{ kind: local, subnet: {SUBNET} }}\n\
+                "apiVersion: quorate/v1\nbackups: false\nname: {NAME}\ncontrolPlane: {{ count: 1 }}\nprovider: {{ kind: local, subnet: {SUBNET} }}\n\
                  components: {{ source: bundle, path: {} }}\n",
                 stage.bundle.display()
             ),

@@ -283,7 +283,7 @@ fn cluster_file(stage: &Stage, hosts: &Bare) -> Result<String> {
         Ok(format!("{{ name: {host}, address: {address} }}"))
     };
     let text = format!(
-        "apiVersion: quorate/v1\nname: {NAME}\n\
+        "apiVersion: quorate/v1\nbackups: false\nname: {NAME}\n\
          endpoint:\n  host: api.{NAME}.internal\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{}] }}\n\
          controlPlane: {{ hosts: [{}, {}, {}] }}\n\
          network: {{ cni: flannel }}\n\

@@ -126,7 +126,7 @@ fn cluster_file(
 ) -> Result<String> {
     let mirror = registry.url();
     let text = format!(
-        "apiVersion: quorate/v1\nname: {NAME}\nkubernetes: {}\n\
+        "apiVersion: quorate/v1\nbackups: false\nname: {NAME}\nkubernetes: {}\n\
          endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: {BALANCER} }}] }}\n\
          controlPlane: {{ hosts: [{{ name: {NODE}, address: {} }}] }}\n\
          provider: {{ kind: ssh, identity: {} }}\n\

@@ -105,7 +105,7 @@ impl Drop for Moto {
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let file = &stage.local_cluster("live-offsite", "172.31.78.0/24", 3, 1)?;
-    let base = fs::read_to_string(file)?;
+    let base = fs::read_to_string(file)?.replace("backups: false\n", "");
     fs::write(file, format!("{base}backups: {{}}\n"))?;
     let applied = said(&stage.succeed(&["apply", "--yes", "-f", file])?);
     stage.check(

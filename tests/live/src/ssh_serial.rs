@@ -156,7 +156,7 @@ fn cluster_file(stage: &Stage, hosts: &Bare, ops_key: &str) -> Result<String> {
     let root_key = hosts.identity("cp-1")?.display().to_string();
     let bundle = stage.bundle.display();
     let text = format!(
-        "apiVersion: quorate/v1\n\
+        "apiVersion: quorate/v1\nbackups: false\n\
          name: {NAME}\n\
          endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: 172.31.62.201 }}] }}\n\
          controlPlane:\n  hosts:\n  \

@@ -308,12 +308,18 @@ impl Stage {
         Ok(fs::write(file, text)?)
     }
 
-    /// Removes the backup schedule from a cluster file. Every new node would take a backup, which few cases are about.
+    /// Replaces the backup schedule in a cluster file with `false`. Every new node would take a backup, which few cases are about.
     pub fn without_backups(&self, file: &str) -> Result<()> {
         let file = self.directory.join(file);
         let text = fs::read_to_string(&file)?;
         let lines = text.split_inclusive('\n');
-        let rest: String = lines.filter(|line| !line.starts_with("backups:")).collect();
+        // The file of the last release has no such line, and that release does not know the key.
+        let rest: String = lines
+            .map(|line| match line.starts_with("backups:") {
+                true => "backups: false\n",
+                false => line,
+            })
+            .collect();
         Ok(fs::write(file, rest)?)
     }
 

@@ -31,6 +31,11 @@ pub use convert::{adoption, image_supply};
 use crate::{Intent, Observation, intent::Goal, plan::Planning};
 use draft::Draft;
 
+/// Whether `apply` creates the cluster: its control-plane nodes are empty, or their bootstrap is not finished.
+pub fn creates_cluster(intent: &Intent, seen: &Observation) -> bool {
+    intent.goal == Goal::Converge && matches!(situation::bootstrap(intent, seen), Ok(Some(_)))
+}
+
 /// Makes a plan. This never fails: the result may also be to wait or to refuse.
 ///
 /// A planner lists every stage from empty hosts to the goal, in order. Steps whose [`crate::Step::status`] is reached are left out. So after any part of a

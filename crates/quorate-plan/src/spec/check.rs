@@ -79,6 +79,7 @@ pub(super) fn check(
     let timers = super::timers::check(findings, file.etcd, control_plane.leader_lease_s);
     let backups = file
         .backups
+        .and_then(|key| key.0)
         .map(|keys| super::backups::check(findings, keys));
     let bring_up = bootstrap(findings, control_plane.bootstrap, control_plane.bring_up);
     let control_plane_nodes = ways.group(

@@ -40,7 +40,7 @@ pub use device::EtcdDevice;
 pub use inventory::{Inventory, Listed};
 pub use official::{Official, Proxy};
 pub use packages::Packages;
-pub use parse::{parse, parse_with};
+pub use parse::{mentions_backups, parse, parse_with};
 pub use raw::schema;
 pub use target_group::TargetGroup;
 

@@ -32,3 +32,12 @@ pub fn parse_with(
     });
     findings.outcome(spec)
 }
+
+/// Whether a valid cluster file has the key `backups`. A [`Spec`] is the same for `backups: false` and for a file without the key: they only differ
+/// for the command that creates the cluster.
+pub fn mentions_backups(text: &str) -> bool {
+    let mut findings = Findings::new(text, "");
+    yaml::tree(&mut findings).is_some_and(|root| {
+        matches!(&root.value, yaml::Value::Map(entries) if entries.iter().any(|entry| entry.key == "backups"))
+    })
+}

@@ -134,8 +134,9 @@ groups! {
         kubelet = "kubelet": optional Kubelet,
         /// Settings of etcd.
         etcd = "etcd": optional Etcd,
-        /// Scheduled backups. Default: the schedule stays as it is, which is none in a new cluster.
-        backups = "backups": optional Backups,
+        /// Scheduled backups. Without this key, `quorate apply` gives a new cluster the default schedule, and an existing cluster keeps what it has.
+        /// `true` sets the default schedule. `false` sets none, not even in a new cluster, and does not remove one.
+        backups = "backups": optional BackupsKey,
     }
 
     /// The control-plane nodes take verified, encrypted backups and keep them. `quorate apply` applies a change.
@@ -474,6 +475,21 @@ impl JsonSchema for CniKey {
                 },
             ],
         })
+    }
+}
+
+/// The value of `backups`. `None`: it is `false`.
+#[derive(Debug)]
+pub(super) struct BackupsKey(pub(super) Option<Backups>);
+
+impl JsonSchema for BackupsKey {
+    fn schema_name() -> Cow<'static, str> {
+        Backups::schema_name()
+    }
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut schema = Backups::json_schema(generator);
+        schema.insert("type".into(), serde_json::json!(["object", "boolean"]));
+        schema
     }
 }
 

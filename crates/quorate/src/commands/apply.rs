@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_plan::{Goal, Plan};
 
-use super::{operation, plan::refused};
+use super::{backup::by_default, operation, plan::refused};
 use crate::{
     args::{AcceptArgument, FileArgument},
     console::{Console, Style},
@@ -52,7 +52,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     console.can_confirm(arguments.yes, "apply", "quorate plan")?;
     let saved = arguments.plan.as_deref().map(SavedPlan::read).transpose()?;
-    let (cluster, intent) = match &saved {
+    let (mut cluster, mut intent) = match &saved {
         Some(saved) => (saved.cluster(reach.directories()?)?, saved.intent.clone()),
         None => {
             let cluster = reach.cluster_file(&arguments.file.file, console)?;
@@ -64,7 +64,7 @@ pub async fn run(
         }
     };
     let world = reach.world(&cluster, &intent).await?;
-    let planned = operation::plan(&intent, &world, console).await?;
+    let planned = by_default::plan(&mut cluster, &mut intent, &world, console).await?;
     if let Some(saved) = &saved
         && refused(&planned.planning).is_none()
     {

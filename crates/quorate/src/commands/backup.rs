@@ -1,6 +1,7 @@
 //! `quorate backup`: takes, schedules, lists, checks and deletes backups. `quorate restore` uses them.
 
 mod bucket;
+pub(super) mod by_default;
 pub(super) mod create;
 pub(super) mod open;
 mod schedule;

@@ -207,6 +207,7 @@ mod tests {
     fn cluster(text: &str) -> ClusterFile {
         let (spec, _) = quorate_plan::spec::parse(text, "f").expect("a right file");
         ClusterFile {
+            default_backups: false,
             restore: Default::default(),
             path: "/c/cluster.yaml".into(),
             spec,

@@ -14,6 +14,7 @@ use quorate_plan::{
 };
 
 use super::{
+    backup::by_default,
     bundle::check_components,
     plan::{refused, say_changes_here, say_rest, say_to_register},
 };
@@ -90,6 +91,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
             (seen, true)
         }
     };
+    by_default::end(cluster, intent)?;
     if let Some(text) = conversion::status(&cluster.path, intent, &seen) {
         console.say(format!("{prefix}{text}"));
         return known::forget_reset(cluster, intent, &seen, console);
@@ -203,6 +205,7 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
             }));
         }
         check_components(cluster, plan, console)?;
+        by_default::begin(cluster, intent, seen)?;
         known::remember(cluster, intent)
     }
 

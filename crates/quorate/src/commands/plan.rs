@@ -10,7 +10,7 @@ use quorate_plan::{
 };
 use serde::Serialize;
 
-use super::operation;
+use super::backup::by_default;
 use crate::{
     args::{AcceptArgument, FileArgument, Output, OutputArgument},
     cluster::ClusterFile,
@@ -74,12 +74,12 @@ pub async fn run(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
-    let cluster = reach.cluster_file(&arguments.file.file, console)?;
+    let mut cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.say_warnings(console);
     super::backup::prepare_own_key(&cluster, console)?;
-    let intent = wanted(&cluster, Goal::Converge, &arguments.accept.accept, reach).await?;
+    let mut intent = wanted(&cluster, Goal::Converge, &arguments.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
-    let planned = operation::plan(&intent, &world, console).await?;
+    let planned = by_default::plan(&mut cluster, &mut intent, &world, console).await?;
     show(&cluster, &intent, &planned, &arguments.how, console, reach).await
 }
 

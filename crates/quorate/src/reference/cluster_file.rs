@@ -86,6 +86,7 @@ fn kind(root: &Value, property: &Value) -> &'static str {
         Some("array") => "list of hosts",
         Some("object") => "group",
         Some("string") => "text",
+        None if resolved["properties"].is_object() => "group, `true` or `false`",
         Some(_) | None => "one of these",
     }
 }

@@ -37,6 +37,7 @@ workers: { count: 1 }
 endpoint: { balancer: { count: 2 } }
 provider: { kind: local }
 components: { source: bundle, path: bundle }
+backups: false
 ";
 
 /// A minimal cluster on existing hosts.
@@ -48,6 +49,7 @@ endpoint: { host: api.example.org, balancer: { kind: external } }
 network: { cni: none }
 provider: { kind: ssh }
 components: { source: bundle, path: bundle }
+backups: false
 ";
 
 /// Existing hosts, with Quorate's load balancer.
@@ -61,6 +63,7 @@ workers: { hosts: [{ name: w-1, address: 10.0.0.101 }] }
 endpoint: { host: api.example.org, balancer: { hosts: [{ name: lb-1, address: 10.0.0.201 }, { name: lb-2, address: 10.0.0.202 }] } }
 provider: { kind: ssh }
 components: { source: bundle, path: bundle }
+backups: false
 ";
 
 /// One control-plane node and one worker, with an external load balancer.
@@ -72,6 +75,7 @@ workers: { hosts: [{ name: w-1, address: 10.0.0.101 }] }
 endpoint: { host: api.example.org, balancer: { kind: external } }
 provider: { kind: ssh }
 components: { source: bundle, path: bundle }
+backups: false
 ";
 
 /// Cluster files by name.

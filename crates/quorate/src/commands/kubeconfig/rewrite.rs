@@ -332,6 +332,7 @@ mod tests {
                     controlPlane: { hosts: [{ name: cp-1, address: 10.0.0.11 }] }\nprovider: { kind: ssh }\n";
         let (spec, _) = quorate_plan::spec::parse(text, "lab.yaml").unwrap();
         ClusterFile {
+            default_backups: false,
             restore: Default::default(),
             path: "/c/lab.yaml".into(),
             spec,

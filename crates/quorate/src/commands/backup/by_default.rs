@@ -1,0 +1,88 @@
+//! The default schedule of a new cluster whose file has no `backups`. Start at [`plan`].
+//!
+//! The schedule is set after the bootstrap, when the hosts no longer show that the cluster is new. So the operator's machine remembers it, for an
+//! `apply` that is interrupted in between.
+
+use std::{fs, io::ErrorKind};
+
+use quorate_base::file;
+use quorate_exec::{Environment, Hosts, Infra, operation::Planned};
+use quorate_plan::{Goal, Intent, Observation, planner::creates_cluster, schedule::BackupSchedule};
+
+use crate::{
+    cluster::ClusterFile, commands::operation, console::Console, exit::Exit, failure::Failure,
+};
+
+/// Plans `apply`. If the default schedule is due, the file and the intent continue as if they had `backups: {}`.
+///
+/// # Errors
+/// When the operator interrupts it, or the key cannot be created.
+pub(in crate::commands) async fn plan<H: Hosts, I: Infra>(
+    cluster: &mut ClusterFile,
+    intent: &mut Intent,
+    world: &Environment<H, I>,
+    console: &mut Console,
+) -> Result<Planned, Failure> {
+    loop {
+        let planned = operation::plan(intent, world, console).await?;
+        if intent.spec.backups.is_some() || !is_due(cluster, intent, &planned.seen) {
+            return Ok(planned);
+        }
+        cluster.spec.backups = Some(BackupSchedule::default());
+        intent.spec.backups = Some(BackupSchedule::default());
+        intent.own_recipients = super::own_key(cluster, console)?;
+    }
+}
+
+fn is_due(cluster: &ClusterFile, intent: &Intent, seen: &Observation) -> bool {
+    let is_new = creates_cluster(intent, seen) || cluster.state().schedule_pending().exists();
+    // Another operator may have finished the creation and chosen a schedule.
+    let is_default = |own: &BackupSchedule| {
+        BackupSchedule::default()
+            .with_recipients(Some(own), &[])
+            .as_ref()
+            == Some(own)
+    };
+    cluster.default_backups && is_new && seen.backup_schedule(&intent.spec).is_none_or(is_default)
+}
+
+/// Before a run: remembers that it creates a cluster with a schedule.
+///
+/// # Errors
+/// If that cannot be written.
+pub(in crate::commands) fn begin(
+    cluster: &ClusterFile,
+    intent: &Intent,
+    seen: &Observation,
+) -> Result<(), Failure> {
+    if intent.spec.backups.is_none() || !creates_cluster(intent, seen) {
+        return Ok(());
+    }
+    let state = cluster.state();
+    state.make()?;
+    let path = state.schedule_pending();
+    file::replace(&path, "".as_bytes(), 0o600).map_err(|error| {
+        let doing = format!("could not write `{}`", path.display());
+        Failure::doing(Exit::Unexpected, doing, &error)
+    })
+}
+
+/// After an operation has reached its goal: the default is no longer due if that goal has decided on the schedule.
+///
+/// # Errors
+/// If that cannot be recorded.
+pub(in crate::commands) fn end(cluster: &ClusterFile, intent: &Intent) -> Result<(), Failure> {
+    let applied = intent.goal == Goal::Converge
+        && (intent.spec.backups.is_some() || !cluster.default_backups);
+    if !applied && !matches!(intent.goal, Goal::ScheduleBackups { .. }) {
+        return Ok(());
+    }
+    let path = cluster.state().schedule_pending();
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            let doing = format!("could not remove `{}`", path.display());
+            Err(Failure::doing(Exit::Unexpected, doing, &error))
+        }
+        _ => Ok(()),
+    }
+}
