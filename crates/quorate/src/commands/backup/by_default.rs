@@ -35,7 +35,9 @@ pub(in crate::commands) async fn plan<H: Hosts, I: Infra>(
 }
 
 fn is_due(cluster: &ClusterFile, intent: &Intent, seen: &Observation) -> bool {
-    let is_new = creates_cluster(intent, seen) || cluster.state().schedule_pending().exists();
+    let is_new = creates_cluster(intent, seen)
+        || cluster.state().schedule_pending().exists()
+        || lock_has_default(seen);
     // Another operator may have finished the creation and chosen a schedule.
     let is_default = |own: &BackupSchedule| {
         BackupSchedule::default()
@@ -44,6 +46,17 @@ fn is_due(cluster: &ClusterFile, intent: &Intent, seen: &Observation) -> bool {
             == Some(own)
     };
     cluster.default_backups && is_new && seen.backup_schedule(&intent.spec).is_none_or(is_default)
+}
+
+/// Whether an unfinished `apply` with the default schedule holds the lock. Another operator may only finish it with the same intent.
+fn lock_has_default(seen: &Observation) -> bool {
+    seen.hosts
+        .values()
+        .filter_map(|host| host.get().ok()?.fencing.get().ok()?.claim.as_ref())
+        .any(|claim| {
+            claim.intent.goal == Goal::Converge
+                && claim.intent.spec.backups == Some(BackupSchedule::default())
+        })
 }
 
 /// Before a run: remembers that it creates a cluster with a schedule.
@@ -61,7 +74,7 @@ pub(in crate::commands) fn begin(
     let state = cluster.state();
     state.make()?;
     let path = state.schedule_pending();
-    file::replace(&path, "".as_bytes(), 0o600).map_err(|error| {
+    file::replace(&path, b"", 0o600).map_err(|error| {
         let doing = format!("could not write `{}`", path.display());
         Failure::doing(Exit::Unexpected, doing, &error)
     })
