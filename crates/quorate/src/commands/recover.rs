@@ -156,12 +156,17 @@ fn survivors<'a>(
     let survivors: Vec<&NodeName> = nodes.filter(survives).collect();
     if survivors.is_empty() {
         all_respond(intent, seen)?;
-        let message = match only {
-            Some(node) => format!("{node} has no etcd data"),
-            None => "no control-plane node has etcd data".to_owned(),
+        let (message, hint) = match only {
+            Some(node) => (
+                format!("{node} is no control-plane node with etcd data"),
+                "without --from, Quorate compares all survivors",
+            ),
+            None => (
+                "no control-plane node has etcd data".to_owned(),
+                "`quorate restore FILE` rebuilds the cluster from a backup",
+            ),
         };
-        return Err(Failure::new(Exit::Refused, message)
-            .hint("`quorate restore FILE` rebuilds the cluster from a backup"));
+        return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
     let views = seen
         .etcd
