@@ -106,7 +106,7 @@ impl Drop for Moto {
 pub fn run(stage: &mut Stage) -> Result<()> {
     let file = &stage.local_cluster("live-offsite", "172.31.78.0/24", 3, 1)?;
     let base = fs::read_to_string(file)?.replace("backups: false\n", "");
-    fs::write(file, format!("{base}backups: {{}}\n"))?;
+    fs::write(file, &base)?;
     let applied = said(&stage.succeed(&["apply", "--yes", "-f", file])?);
     stage.check(
         "`apply` names the new key",
