@@ -157,7 +157,7 @@ pub fn run_until(stage: &Stage, verb: &[&str], place: &Place) -> Result<Ended> {
 /// Runs a command repeatedly, until a run completes. Each run is killed when it starts a step at which no run was killed before. Returns these
 /// steps, as host and end state.
 pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(String, String)>> {
-    let mut killed = BTreeSet::new();
+    let mut killed: BTreeSet<(String, String)> = BTreeSet::new();
     loop {
         let mut met = None;
         let ended = run_until_journal(stage, verb, Duration::ZERO, |journal| {
@@ -165,11 +165,13 @@ pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(Strin
             met.is_some()
         })?;
         if let Ended::ByItself(code) = ended {
-            // A host completes the last step even if the run is killed. A restore is not repeated then.
+            // A run that was killed while it spread cluster DNS had completed its restore, which is not repeated.
+            let was_complete = killed.iter().any(|(_, state)| state == "dnsSpread");
             let said = fs::read_to_string(stage.directory.join("killed.log"))?;
             stage.check(
                 "the last run ends well",
-                code == Some(0) || said.contains("this backup was restored already"),
+                code == Some(0)
+                    || (was_complete && said.contains("this backup was restored already")),
             );
             return Ok(killed);
         }

@@ -240,6 +240,11 @@ pub fn killed(stage: &mut Stage) -> Result<()> {
     let interrupted = |stage: &mut Stage, verb: &[&str]| -> Result<()> {
         let steps = killed::at_every_step(stage, verb)?;
         stage.say(&format!("{} was killed at {steps:?}", verb[0]));
+        let lock = stage.succeed(&["lock", "show", "-o", "json", "-f", file])?;
+        stage.check(
+            &format!("{} leaves no lock", verb[0]),
+            !said(&lock).contains("\"operator\""),
+        );
         for phase in ["Staged", "Stopped", "Installed", "Started", "Finished"] {
             let state = format!("restore{phase}");
             stage.check(
@@ -268,23 +273,7 @@ pub fn killed(stage: &mut Stage) -> Result<()> {
         "the last write before the loss is there",
         exists(stage, "before-the-loss")?,
     );
-    spread_dns(stage, file)?;
     cluster.judge(stage, &nodes)
-}
-
-/// A recovery that is killed after its last step neither waits for the cluster nor spreads cluster DNS. This follows the advice of `status` then.
-fn spread_dns(stage: &mut Stage, file: &str) -> Result<()> {
-    let mut is_advised = false;
-    stage.wait("the recovered cluster has settled", WITHIN, |stage| {
-        stage.quorate(&["status", "-f", file]).is_ok_and(|output| {
-            is_advised = said(&output).contains("`quorate apply` spreads them");
-            is_advised || output.status.success()
-        })
-    });
-    if is_advised {
-        stage.succeed(&["apply", "--yes", "-f", file])?;
-    }
-    Ok(())
 }
 
 /// Takes a backup, and returns its path.

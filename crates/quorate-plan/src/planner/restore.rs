@@ -80,6 +80,36 @@ impl Restore {
             .map(|(_, record)| &record.restore)
             .max_by_key(|restore| restore.revision)
     }
+
+    /// The last restore, if it had the control-plane nodes of the cluster file and all of them have finished it.
+    pub fn finished<'a>(intent: &Intent, seen: &'a Observation) -> Option<&'a Self> {
+        let finished: Vec<&Self> = seen
+            .restores()
+            .filter(|(node, _)| intent.spec.control_plane.contains_key(*node))
+            .filter(|(_, record)| record.phase == RestorePhase::Finished)
+            .map(|(_, record)| &record.restore)
+            .collect();
+        let first = *finished.first()?;
+        let is_whole = first.members == intent.spec.peers()
+            && finished.len() == first.members.len()
+            && finished.iter().all(|other| *other == first);
+        is_whole.then_some(first)
+    }
+
+    /// Whether a host has the lock of this restore, and no operation has taken the lock since.
+    pub fn has_lock(&self, seen: &Observation) -> bool {
+        let locks = || {
+            let hosts = seen.hosts.values();
+            hosts.filter_map(|host| host.get().ok()?.fencing.get().ok())
+        };
+        let highest = locks().map(|fencing| fencing.highest).max();
+        locks()
+            .filter_map(|fencing| fencing.claim.as_ref())
+            .filter(|claim| Some(claim.fence) == highest)
+            .any(|claim| {
+                matches!(&claim.intent.goal, Goal::Restore { restore, .. } if **restore == *self)
+            })
+    }
 }
 
 /// Refuses every other goal while a restore keeps a control-plane node stopped.

@@ -139,6 +139,34 @@ pub(super) async fn settle_relayed<H: Hosts, I: Infra>(
     say_health(intent, &seen, console)
 }
 
+/// Completes what [`run`] does after an operation, in case it was interrupted there: releases a lock that is left, and spreads cluster DNS if that is
+/// all that the cluster needs.
+///
+/// # Errors
+/// If cluster DNS could not be spread.
+pub(super) async fn end_follow_up<H: Hosts, I: Infra>(
+    cluster: &ClusterFile,
+    intent: &Intent,
+    yes: bool,
+    world: &Environment<H, I>,
+    mut seen: Observation,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    let interrupts = console.interrupts()?;
+    if fence::release_left_over(world, &seen, intent).await {
+        let mut report = |reason: &str| say_reason(reason, console);
+        let settled = settle(world, intent, &mut report);
+        seen = interrupts.interruptible(settled).await?;
+    }
+    let follow_up = Box::pin(dns_spread(world, intent, &seen));
+    let Some((intent, planned)) = interrupts.interruptible(follow_up).await? else {
+        return Ok(());
+    };
+    console.say(DNS_ON_ONE_NODE);
+    Box::pin(run(cluster, &intent, yes, world, planned, console, reach)).await
+}
+
 fn say_health(intent: &Intent, seen: &Observation, console: &mut Console) -> Result<(), Failure> {
     let judged = assess(intent, seen);
     let paint = console.paint_out();

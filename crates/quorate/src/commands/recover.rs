@@ -61,12 +61,21 @@ pub async fn run(
     let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
-    let unfinished = Restore::unfinished(&intent, &seen).filter(|one| has_to_continue(one, &seen));
+    let has_quorum = matches!(Quorum::of(&seen), Ok(Some(_)));
+    let recovered = Restore::finished(&intent, &seen).filter(|one| one.recovers && has_quorum);
+    let unfinished = Restore::unfinished(&intent, &seen)
+        .or(recovered.filter(|one| one.has_lock(&seen)))
+        .filter(|one| has_to_continue(one, &seen));
     let record = match unfinished {
         Some(unfinished) => of_unfinished(unfinished, &intent, &store)?,
-        None if matches!(Quorum::of(&seen), Ok(Some(_))) => {
+        None if has_quorum => {
             console.say("etcd has a quorum: nothing needs recovery. `quorate replace` exchanges a single lost node.");
-            return Ok(());
+            if recovered.is_none() {
+                return Ok(());
+            }
+            let seen = seen.clone();
+            return verb::end_follow_up(verb, &cluster, &intent, &world, seen, console, reach)
+                .await;
         }
         None => {
             let mut copies = Vec::new();

@@ -5,10 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_base::escape;
 use quorate_exec::observe;
-use quorate_plan::{
-    Goal, Intent, Observation,
-    restore::{Restore, RestorePhase},
-};
+use quorate_plan::{Goal, Intent, Observation, restore::Restore};
 
 use super::{
     backup::{
@@ -86,8 +83,13 @@ pub async fn run(
     all_respond(&intent, &seen)?;
     let new = Restore::new(&intent, &seen, &backup, reach.now_s());
     let restore = match arguments.again {
-        true => new,
+        true => Some(new),
         false => continued(new, &intent, &seen, console)?,
+    };
+    let Some(restore) = restore else {
+        verb::end_follow_up(verb, &cluster, &intent, &world, seen, console, reach).await?;
+        return Err(Failure::usage("this backup was restored already")
+            .hint("--again restores it once more, and discards every change since"));
     };
     let goal = Goal::Restore {
         restore: Box::new(restore),
@@ -120,18 +122,19 @@ pub(super) fn all_respond(intent: &Intent, seen: &Observation) -> Result<(), Fai
     Err(failure.hint("after a power failure, start the hosts: nothing needs recovery. Reinstall lost hosts, or replace them in the cluster file"))
 }
 
-/// The unfinished restore if this command repeats its command, otherwise the new one. A repeated command never discards data a second time.
+/// The unfinished restore if this command repeats its command, otherwise the new one. `None` if the backup was restored already: a repeated
+/// command never discards data a second time.
 fn continued(
     new: Restore,
     intent: &Intent,
     seen: &Observation,
     console: &mut Console,
-) -> Result<Restore, Failure> {
+) -> Result<Option<Restore>, Failure> {
     let is_same = |other: &Restore| other.snapshot == new.snapshot && other.members == new.members;
     match Restore::unfinished(intent, seen) {
         Some(unfinished) if is_same(unfinished) => {
             console.say("Continuing the unfinished restore");
-            return Ok(unfinished.clone());
+            return Ok(Some(unfinished.clone()));
         }
         Some(other) => {
             let nodes: Vec<&str> = other.nodes().map(|node| node.as_str()).collect();
@@ -144,14 +147,12 @@ fn continued(
         }
         None => {}
     }
-    let finished = seen.restores().filter(|(node, record)| {
-        intent.spec.control_plane.contains_key(*node)
-            && record.phase == RestorePhase::Finished
-            && is_same(&record.restore)
-    });
-    if finished.count() == new.members.len() {
-        return Err(Failure::usage("this backup was restored already")
-            .hint("--again restores it once more, and discards every change since"));
+    match Restore::finished(intent, seen).filter(|finished| is_same(finished)) {
+        Some(finished) if finished.has_lock(seen) => {
+            console.say("Continuing the restore after its last step");
+            Ok(Some(finished.clone()))
+        }
+        Some(_) => Ok(None),
+        None => Ok(Some(new)),
     }
-    Ok(new)
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use quorate_exec::{Environment, Hosts, Infra};
-use quorate_plan::Intent;
+use quorate_plan::{Intent, Observation};
 
 use super::{
     operation,
@@ -82,4 +82,25 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     }
     let yes = arguments.yes;
     operation::run(cluster, intent, yes, world, planned, console, reach).await
+}
+
+/// For a repeated command whose own operation is complete: see [`operation::end_follow_up`].
+///
+/// # Errors
+/// If cluster DNS could not be spread.
+pub(super) async fn end_follow_up<H: Hosts, I: Infra>(
+    arguments: &VerbArguments,
+    cluster: &ClusterFile,
+    intent: &Intent,
+    world: &Environment<H, I>,
+    seen: Observation,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    if arguments.plan_only {
+        return Ok(());
+    }
+    let yes = arguments.yes;
+    let ended = operation::end_follow_up(cluster, intent, yes, world, seen, console, reach);
+    Box::pin(ended).await
 }
