@@ -29,11 +29,12 @@ const MAIN_MAX: Duration = Duration::from_secs(36 * 60);
 const COLD_MAX: Duration = Duration::from_secs(75 * 60);
 
 /// The live cases that need Ansible.
-const PLAYS: [&str; 4] = [
+const PLAYS: [&str; 5] = [
     "ansible",
     "ansible-convert",
     "ansible-day2",
     "ansible-packages",
+    "convert-large",
 ];
 
 /// The live cases that make RPM packages.

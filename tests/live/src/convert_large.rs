@@ -1,5 +1,5 @@
 //! A cluster with 10,000 Secrets and 1,500 CustomResourceDefinitions of 100 KB is searched completely and converted. Only a worker has the image of
-//! one of its DaemonSets, whose name has no registry.
+//! one of its DaemonSets, whose name has no registry. `apply`, a replacement and a playbook then run on the converted cluster.
 
 use std::time::Duration;
 
@@ -9,15 +9,20 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::{
+    ansible::{ANSIBLE, SITE, changes, play, settle},
+    bare::Bare,
     bring_up::healthy,
-    conversion::{cluster_file, old_kubeconfig, trusted},
+    conversion::{CONTROL_PLANE, cluster_file, names, old_kubeconfig, trusted},
     foreign::{FIRST_NODE, Foreign, Shape, WORKERS, official},
-    stage::{Stage, said},
+    judge::{ETCDCTL, members, voters},
+    stage::{Stage, said, tail},
 };
 
 const NAME: &str = "live-large";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const SECRET_COUNT: usize = 10_000;
+const DEFINITION_COUNT: usize = 1_500;
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Runs this case.
@@ -26,6 +31,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = &foreign.hosts;
     let file = &cluster_file(stage, hosts, NAME)?;
     trusted(stage, hosts, file)?;
+    settle(stage, NAME)?;
     let pause = official(stage, "pause")?;
     hosts.run(
         WORKERS[1],
@@ -36,8 +42,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let old = format!("https://{}:6443", hosts.address(FIRST_NODE)?);
     tokio::runtime::Runtime::new()?.block_on(async {
         let client = Client::new(&Kubeconfig::load(&kubeconfig)?, None)?;
-        create_many(&client, SECRETS, 10_000, |n| secret(&format!("s{n}"), &"x".repeat(1000))).await?;
-        create_many(&client, DEFINITIONS, 1_500, definition).await?;
+        create_many(&client, SECRETS, SECRET_COUNT, |n| secret(&format!("s{n}"), &"x".repeat(1000))).await?;
+        create_many(&client, DEFINITIONS, DEFINITION_COUNT, definition).await?;
         let mut last = definition(9_999);
         last["spec"]["conversion"] = json!({
             "strategy": "Webhook", "webhook": { "conversionReviewVersions": ["v1"], "clientConfig": { "url": old } },
@@ -75,7 +81,66 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         );
         stage.check(&format!("{node} has the worker's image"), has_it);
     }
+
+    let applied = succeeds(stage, &["apply", "--yes", "-f", file])?;
+    stage.check(
+        "`apply` has nothing to do",
+        applied.contains("nothing to do"),
+    );
+    let played = play(stage, ANSIBLE, SITE, &[])?;
+    stage.check("a play succeeds", played.status.success());
+    changes(stage, &played, names(), &[]);
+    replaced(stage, hosts, file)
+}
+
+/// Reinstalls the last control-plane node. Its new etcd member has to fetch all objects.
+fn replaced(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    let node = CONTROL_PLANE[2];
+    let before = members(hosts, FIRST_NODE)?;
+    succeeds(stage, &["replace", node, "--yes", "-f", file])?;
+    let after = members(hosts, FIRST_NODE)?;
+    let new = after.difference(&before).map(|member| member.name.as_str());
+    stage.check_eq(
+        "only the replaced node has a new etcd member",
+        &new.collect::<Vec<_>>(),
+        &vec![node],
+    );
+    stage.check_eq(
+        "etcd has three members, and all vote",
+        &(after.len(), voters(hosts, FIRST_NODE)?),
+        &(3, CONTROL_PLANE.map(str::to_owned).into()),
+    );
+    for (prefix, count) in [
+        ("/registry/secrets/default/s", SECRET_COUNT),
+        (
+            "/registry/apiextensions.k8s.io/customresourcedefinitions/k",
+            DEFINITION_COUNT,
+        ),
+    ] {
+        // A serializable read uses only this member's data.
+        let get = format!(
+            "{ETCDCTL} --command-timeout 60s get {prefix} --prefix --consistency s --keys-only --limit 1 -w json"
+        );
+        let found: Value = serde_json::from_str(&hosts.run(node, &get)?)?;
+        stage.check_eq(
+            &format!("the new member has all keys that begin with {prefix}"),
+            &found["count"],
+            &json!(count),
+        );
+    }
     Ok(())
+}
+
+/// Checks that `quorate` succeeds, and returns its output. The case continues after a failure.
+fn succeeds(stage: &mut Stage, arguments: &[&str]) -> Result<String> {
+    let output = stage.quorate(arguments)?;
+    let text = said(&output);
+    stage.say(&tail(&text, 60));
+    stage.check(
+        &format!("`quorate {}` succeeds", arguments.join(" ")),
+        output.status.success(),
+    );
+    Ok(text)
 }
 
 /// Creates numbered objects, eight at a time.

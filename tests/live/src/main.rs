@@ -378,9 +378,9 @@ const CASES: &[Case] = &[
     Case {
         name: "convert-large",
         full: true,
-        budget_s: 600,
+        budget_s: 900,
         kubernetes: None,
-        about: "10,000 Secrets and 1,500 large CRDs are searched, an image with a short name is copied from a worker, and the cluster is converted",
+        about: "10,000 Secrets and 1,500 large CRDs are searched, an image with a short name is copied from a worker, and the cluster is converted; then apply, a play and a replacement",
         run: convert_large::run,
     },
     Case {
