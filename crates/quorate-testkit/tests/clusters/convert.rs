@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_plan::{
-    Goal, HostState, Intent, Observation, Refusal, Seen,
+    Fence, Goal, HostState, Intent, Observation, Refusal, Seen,
     event::Verdict,
     intent::Checkpoint,
     observation::{Arguments, ConnectedClient, HostConversion},
@@ -322,4 +322,38 @@ async fn new_nodes_have_their_images_before_an_existing_node_is_changed() {
         images.is_some() && images < changes,
         "{images:?}, {changes:?}"
     );
+}
+
+/// A registry check may be inconclusive, and an import may fail. Like an accepted risk, both let the run start.
+#[tokio::test(start_paused = true)]
+async fn a_missing_image_leaves_the_existing_cluster_unchanged() {
+    const IMAGE: &str = "registry.example.org/agent:1";
+    let (shared, mut intent) = existing(cluster(false)).await;
+    shared.change(|world| {
+        let kube = world.kube_mut(&node("cp-1")).expect("it serves");
+        kube.foreign.images.insert(IMAGE.into());
+        kube.foreign.never_pulled.insert(IMAGE.into());
+        world.machine_mut(&node("cp-3")).disk.foreign.no_registry = true;
+    });
+    let risk = "image-unavailable=cp-3";
+    intent.accepted.insert(risk.parse().unwrap());
+    // Everything but the operation lock and the length of etcd's log.
+    let state = |world: &mut World| {
+        let disks = ["cp-1", "w-1"].map(|host| {
+            let mut disk = world.machine(&node(host)).disk.clone();
+            disk.fence = Fence::default();
+            disk.claim = None;
+            if let Some(data) = &mut disk.etcd {
+                data.index = 0;
+            }
+            disk
+        });
+        let etcd = world.clusters.values().next().expect("it has one");
+        (disks, etcd.members.len(), etcd.kube.clone())
+    };
+    let before = shared.change(state);
+    let run = apply(&shared, &intent, operator(2), Script::none()).await;
+    let text = run.text();
+    assert!(text.contains("neither pulled nor copied"), "{text}");
+    assert_eq!(shared.change(state), before);
 }
