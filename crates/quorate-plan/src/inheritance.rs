@@ -32,7 +32,8 @@ pub const KUBELET: &str = "kubelet";
 pub const KUBELET_CONFIGURATION: &str = "kubelet-config";
 /// kubeadm's own feature gates.
 pub const KUBEADM_GATES: &str = "kubeadm feature gate";
-/// Keys of a node's labels and taints. A key that ends with a slash matches all keys with that prefix.
+/// Keys of a node's labels and taints. A key that ends with a slash matches all keys with that prefix. Keys that are not in the table are inherited if
+/// a kubelet argument sets them. If only the Node object has them, they are reported like those of [`Origin::Owner`].
 pub const MARKS: &str = "label or taint";
 
 /// Component, source, and names of settings. Arguments of static pods that are not in the table are [`Origin::Cluster`]. Of a kubelet's settings,
@@ -239,12 +240,14 @@ pub const SETTINGS: &[(&str, Origin, &[&str])] = &[
             "kubernetes.io/arch",
             "kubernetes.io/hostname",
             "kubernetes.io/os",
-            "node-role.kubernetes.io/",
+            "node-role.kubernetes.io/control-plane",
             "node.cloudprovider.kubernetes.io/",
             "node.kubernetes.io/",
             "topology.kubernetes.io/",
         ],
     ),
+    // Other roles. A kubelet may not give itself these labels. The first row that matches a key counts.
+    (MARKS, Origin::Owner, &["node-role.kubernetes.io/"]),
 ];
 
 /// The source of that setting on a new node. `None`: the table does not have it.
@@ -380,7 +383,7 @@ pub fn inherited(arguments: &BTreeMap<String, String>) -> BTreeMap<String, Strin
             "node-labels" => {
                 let own = |label: &&str| {
                     let key = label.split('=').next().unwrap_or_default();
-                    origin(MARKS, key.trim()) != Some(Origin::Node)
+                    origin(MARKS, key.trim()).is_none()
                 };
                 sorted(value.split(',').filter(own))
             }

@@ -232,7 +232,7 @@ mod tests {
         let node = json!({
             "metadata": { "name": "cp-1", "labels": {
                 "env": "prod", "kubernetes.io/hostname": "cp-1", "node-role.kubernetes.io/control-plane": "",
-                "topology.kubernetes.io/zone": "a",
+                "topology.kubernetes.io/zone": "a", "node-role.kubernetes.io/ingress": "",
             } },
             "spec": { "taints": [
                 { "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" },
@@ -240,7 +240,12 @@ mod tests {
                 { "key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule" },
             ] },
         });
-        let marks = ["dedicated=api:NoExecute", "env=prod"].map(str::to_owned);
+        let marks = [
+            "dedicated=api:NoExecute",
+            "env=prod",
+            "node-role.kubernetes.io/ingress=",
+        ]
+        .map(str::to_owned);
         assert_eq!(marks_of(&node), Some(("cp-1".to_owned(), marks.into())));
     }
 

@@ -9,6 +9,7 @@ use quorate_plan::{
     intent::Checkpoint,
     observation::{Arguments, ConnectedClient, HostConversion},
     plan,
+    planner::adoption,
     spec::BringUp,
     step::{Ensure, Place},
 };
@@ -356,4 +357,40 @@ async fn a_missing_image_leaves_the_existing_cluster_unchanged() {
     let text = run.text();
     assert!(text.contains("neither pulled nor copied"), "{text}");
     assert_eq!(shared.change(state), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn labels_and_taints_of_the_node_object_are_reported_and_do_not_block() {
+    let (shared, intent) = existing(cluster(false)).await;
+    let first = node("cp-1");
+    let seen = shared.change(|world| world.observe(&intent));
+    assert_eq!(adoption::labels_and_taints(&intent, &seen), []);
+
+    let mut seen = shared.change(|world| {
+        let kube = world.kube_mut(&first).expect("it serves");
+        kube.nodes.get_mut(&first).expect("it is a node").tainted = false;
+        world.observe(&intent)
+    });
+    let Some(Seen::Known {
+        value: Some(api), ..
+    }) = seen.api.get_mut(&first)
+    else {
+        panic!("the API was not seen");
+    };
+    let Seen::Known {
+        value: Some(conversion),
+        ..
+    } = &mut api.conversion
+    else {
+        panic!("the API was not asked about a conversion");
+    };
+    conversion.marks = Seen::now([("cp-1".to_owned(), ["env=prod".to_owned()].into())].into());
+    let notes = adoption::labels_and_taints(&intent, &seen);
+    let [taint, label] = notes.as_slice() else {
+        panic!("{notes:?}");
+    };
+    assert!(taint.what.contains("no control-plane taint"), "{taint:?}");
+    let command = "`kubectl label node cp-2 cp-3 env=prod`";
+    assert!(label.what.contains(command), "{label:?}");
+    assert_eq!(plan(&intent, &seen).refused, []);
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use quorate_exec::{Environment, Hosts, Infra};
-use quorate_plan::{Intent, Observation};
+use quorate_plan::{Intent, Observation, planner::adoption};
 
 use super::{
     operation,
@@ -77,6 +77,9 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let planned = operation::plan(intent, world, console).await?;
+    for note in adoption::labels_and_taints(intent, &planned.seen) {
+        console.warn(note.what);
+    }
     if arguments.plan_only {
         return plan::show(cluster, intent, &planned, &arguments.how, console, reach).await;
     }

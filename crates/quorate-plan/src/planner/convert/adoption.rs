@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use super::note::Note;
-use super::{Foreign, client_check, foreseen, inherited};
+use super::{
+    Foreign, client_check, foreseen, inherited,
+    note::{LABELS_AND_TAINTS, TAINTS},
+};
 use crate::{
     Goal, Intent, Missing, Observation, Refusal, Seen,
     observation::{HostMark, Stored},
@@ -99,6 +102,24 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Adoption {
         notes,
         stored,
     }
+}
+
+/// The notes of [`assess`] on labels and taints in which new control-plane nodes will differ from the first one. Empty for other goals than a
+/// conversion, once no node is left to join, and if the observation is incomplete.
+pub fn labels_and_taints(intent: &Intent, seen: &Observation) -> Vec<Note> {
+    if !matches!(intent.goal, Goal::Convert { .. }) {
+        return Vec::new();
+    }
+    let Ok(foreign) = Foreign::of(intent, seen) else {
+        return Vec::new();
+    };
+    if foreign.voters.len() >= intent.spec.control_plane.len() {
+        return Vec::new();
+    }
+    let mut notes = foreseen::notes(&foreign).unwrap_or_default();
+    notes.extend(inherited::notes(&foreign).unwrap_or_default());
+    notes.retain(|note| [TAINTS, LABELS_AND_TAINTS].contains(&note.about.as_str()));
+    notes
 }
 
 /// Whether the cluster already has several control-plane nodes, and no conversion has added them.

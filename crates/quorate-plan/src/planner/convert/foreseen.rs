@@ -3,7 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Foreign, endpoint, inherited, note::Note, obstacles};
+use super::{
+    Foreign, endpoint, inherited,
+    note::{Note, TAINTS},
+    obstacles,
+};
 use crate::{Refusal, seen::Missing};
 
 /// Certificates that are valid for fewer days than this are mentioned.
@@ -200,7 +204,7 @@ pub(super) fn notes(foreign: &Foreign<'_>) -> Result<Vec<Note>, Missing> {
         let what = format!(
             "{first} has no control-plane taint and keeps running ordinary pods; new control-plane nodes do not run them"
         );
-        note("taints", what);
+        note(TAINTS, what);
     }
     for (file, days) in obstacles::days_left(foreign)? {
         let what = obstacles::validity(days);

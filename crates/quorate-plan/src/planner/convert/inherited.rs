@@ -6,7 +6,10 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Foreign, note::Note};
+use super::{
+    Foreign,
+    note::{LABELS_AND_TAINTS, Note},
+};
 use crate::{
     NodeName, Refusal,
     adopted::COMPONENTS,
@@ -216,7 +219,7 @@ pub(super) fn notes(foreign: &Foreign<'_>) -> Result<Vec<Note>, Refusal> {
             let joining_nodes = joining_nodes(foreign);
             let joining_nodes: Vec<&str> = joining_nodes.iter().map(NodeName::as_str).collect();
             note(
-                "labels and taints",
+                LABELS_AND_TAINTS,
                 format!(
                     "only {first} has {mark}: if the new control-plane nodes need it too, run `kubectl {verb} node {} {mark}` after they have joined",
                     joining_nodes.join(" ")
