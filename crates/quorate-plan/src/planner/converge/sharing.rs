@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::Convergence;
 use crate::{
-    NodeName, Seen,
+    Goal, NodeName, Seen,
     kubeadm::Peer,
     planner::{
         draft::Draft,
@@ -22,13 +22,15 @@ const TITLE: &str = "Share the endpoint's address";
 
 impl Convergence<'_> {
     /// Hosts with load balancers that steps can be planned for. A control-plane node that does not respond does not delay the others: it gets its
-    /// steps when it responds again.
+    /// steps when it responds again. So does a host that a conversion leaves out to add the third voter.
     pub(in crate::planner) fn balancers(&self) -> impl Iterator<Item = &NodeName> {
         let are_control_plane = self.spec.shared_address().is_some();
+        let converts = matches!(self.intent.goal, Goal::Convert { .. });
         self.spec
             .balancers()
             .map(|(node, _)| node)
             .filter(move |node| !are_control_plane || self.seen.host(node).is_ok())
+            .filter(move |node| !converts || self.meant(node))
     }
 
     /// These control-plane nodes begin to share the address, once their load balancers have a backend.

@@ -9,6 +9,7 @@ use super::{Foreign, guard_data, obstacles, spread_dns};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     planner::{converge::Convergence, draft::Draft, preflight, situation},
+    spec::Role,
     step::Place,
 };
 
@@ -30,10 +31,15 @@ pub(super) fn plan(intent: &Intent, seen: &Observation) -> Result<Option<Plannin
         return Ok(None);
     }
     preflight::fitting_bundle(intent)?;
-    let machines = spec.machines().map(|(node, ..)| node);
-    let needed: BTreeSet<NodeName> = machines
-        .filter(|node| !spec.workers.contains_key(*node))
-        .cloned()
+    // No step up to the promotion uses the endpoint, so a load balancer host that does not respond gets its backends later.
+    let needed: BTreeSet<NodeName> = spec
+        .machines()
+        .filter(|(node, _, role)| match role {
+            Role::ControlPlane => true,
+            Role::Balancer => seen.host(node).is_ok(),
+            Role::Worker => false,
+        })
+        .map(|(node, ..)| node.clone())
         .collect();
     let mut refused = preflight::refusals_of(intent, seen, |node| needed.contains(node));
     // The guard judges whether the voters are fit for another member.
