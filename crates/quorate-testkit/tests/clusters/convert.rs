@@ -335,6 +335,7 @@ async fn a_missing_image_leaves_the_existing_cluster_unchanged() {
         kube.foreign.images.insert(IMAGE.into());
         kube.foreign.never_pulled.insert(IMAGE.into());
         world.machine_mut(&node("cp-3")).disk.foreign.no_registry = true;
+        world.settle();
     });
     let risk = "image-unavailable=cp-3";
     intent.accepted.insert(risk.parse().unwrap());
