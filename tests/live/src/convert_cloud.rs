@@ -194,6 +194,16 @@ fn reported_and_fixed(stage: &mut Stage, foreign: &Foreign, file: &str) -> Resul
     )?;
     asked_directly(stage, foreign, &words)?;
     stage.tell(NAME, Happened::ByHand);
+    // The API shows the status of pods with a delay, so a component may still be restarting.
+    stage.wait(
+        "`quorate adopt` succeeds",
+        Duration::from_secs(90),
+        |stage| {
+            stage
+                .quorate(&["adopt", file])
+                .is_ok_and(|output| output.status.success())
+        },
+    );
     let looked = stage.json(&["adopt", file, "-o", "json"])?;
     stage.check_eq(
         "fixed as it was reported, the cluster is ready",
@@ -415,6 +425,7 @@ fn dns_on_one_node(stage: &mut Stage, foreign: &Foreign, file: &str) -> Result<(
          kubectl uncordon {others}",
         CONTROL_PLANE[1]
     ))?;
+    stage.tell(NAME, Happened::ByHand);
     let words = said(&stage.quorate(&["status", "-f", file])?);
     stage.check(
         "`quorate status` tells that cluster DNS runs on one node alone",
