@@ -42,7 +42,7 @@ enum Name {
     Orchestrate,
     /// Convert a cluster with one control-plane node to three under load: interruptions, failed requests, and the time of each stage.
     Convert,
-    /// Run `status`, `apply` without changes, and `replace` with 50 and 500 simulated nodes: how time and memory grow.
+    /// Run `status`, `apply` and `lock take` without changes, and `replace` with 50 and 500 simulated nodes: how time and memory grow.
     Scale,
     /// Compare the load balancer with HAProxy, nginx and Envoy: failover, CPU time, latency, memory.
     Lb,

@@ -16,7 +16,19 @@ const SIZES: [u32; 2] = [50, 500];
 struct Measured {
     status: Cost,
     apply: Cost,
+    lock: Cost,
     replace: Cost,
+}
+
+impl Measured {
+    fn rows(&self) -> [(&'static str, Cost); 4] {
+        [
+            ("status", self.status),
+            ("apply, nothing to do", self.apply),
+            ("lock take, no steps", self.lock),
+            ("replace", self.replace),
+        ]
+    }
 }
 
 /// Time and memory of one command.
@@ -35,13 +47,13 @@ impl Cost {
     }
 }
 
-/// Measures each size `rounds` times. Prints the lowest values and their ratio.
+/// Measures each size `rounds` times. Prints the lowest values and their ratio. Then measures the larger size once with a large CNI manifest.
 ///
 /// # Errors
 /// If the build or a command fails.
 pub fn run(rounds: u16) -> Result<ExitCode> {
     let [small, large] = SIZES;
-    let (few, many) = (measure(small, rounds)?, measure(large, rounds)?);
+    let (few, many) = (measure(small, &[], rounds)?, measure(large, &[], rounds)?);
     println!(
         "nodes: {small} and {large}, {} times as many",
         large / small
@@ -53,11 +65,7 @@ pub fn run(rounds: u16) -> Result<ExitCode> {
         format!("{large} nodes"),
         "ratio"
     );
-    for (name, few, many) in [
-        ("status", few.status, many.status),
-        ("apply, nothing to do", few.apply, many.apply),
-        ("replace", few.replace, many.replace),
-    ] {
+    for ((name, few), (_, many)) in few.rows().into_iter().zip(many.rows()) {
         let row = |what: &str, few: f64, many: f64, unit: &str| {
             println!(
                 "{:<22} {:>12} {:>12} {:>8.1}",
@@ -75,15 +83,21 @@ pub fn run(rounds: u16) -> Result<ExitCode> {
             "MiB",
         );
     }
+    println!("{large} nodes and a CNI manifest of 4 MiB, one round");
+    for (name, cost) in measure(large, &["manifest"], 1)?.rows() {
+        let (ms, mib) = (cost.us as f64 / 1e3, cost.kib as f64 / 1024.0);
+        println!("{name:<22} {ms:>9.1} ms {mib:>8.1} MiB");
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-fn measure(nodes: u32, rounds: u16) -> Result<Measured> {
+fn measure(nodes: u32, more: &[&str], rounds: u16) -> Result<Measured> {
     let mut least: Option<Measured> = None;
     for _ in 0..rounds {
         let nodes = nodes.to_string();
         let output = build::static_cargo(&["bench", "--bench", "scale"])?
             .args(["--", &nodes])
+            .args(more)
             .stderr(std::process::Stdio::inherit())
             .output()?;
         anyhow::ensure!(
@@ -98,6 +112,7 @@ fn measure(nodes: u32, rounds: u16) -> Result<Measured> {
             Some(before) => Measured {
                 status: before.status.least(now.status),
                 apply: before.apply.least(now.apply),
+                lock: before.lock.least(now.lock),
                 replace: before.replace.least(now.replace),
             },
         });
