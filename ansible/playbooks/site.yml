@@ -26,3 +26,4 @@
     quorate_accept: []
     quorate_goal: []
     quorate_becomes_whole: true
+    quorate_adds_nodes: true

@@ -38,6 +38,8 @@ elif words[:2] == ["lock", "take"]:
     pathlib.Path(words[words.index("--out") + 1]).write_text("fence")
     if "--upgrade=1.36.3" in words and rounds:
         print("Saved a backup in `/safe/demo.age`", file=sys.stderr)
+    if (here / "warning").exists():
+        print((here / "warning").read_text(), file=sys.stderr)
     print(json.dumps({"steps": len(rounds)}))
 elif words[:2] == ["step", "next"] and "-f" in words:
     note(" ".join(["foresee"] + goal))
@@ -73,6 +75,8 @@ elif words[:2] == ["step", "run"]:
     print(json.dumps({"steps": len(steps)}))
 elif words[:2] == ["step", "settle"]:
     note(" ".join(["settle"] + words[4:]))
+    if (here / "unsettled").exists():
+        sys.exit(10)
 elif words[:2] == ["lock", "release"]:
     note("release")
 elif words[:2] == ["drill", "run"]:
@@ -194,6 +198,7 @@ def test_rounds_are_handed_over_one_after_another(play):
         "act cp-2 joined",
         "ask",
         "release",
+        "settle",
         "status",
     ]
     # The first host's count includes the task that takes the lock.
@@ -234,8 +239,24 @@ def test_many_rounds(play):
     code, output, counts = made.run()
     assert code == 0, output
     assert [line for line in made.log() if line.startswith("act")] == ["act cp-1 step %d" % number for number in range(12)]
-    assert made.log()[-2:] == ["release", "status"]
+    assert made.log()[-3:] == ["release", "settle", "status"]
     assert counts["cp-1"]["changed"] == 13
+
+
+def test_a_new_key_is_shown(play):
+    made = play([{"cp-1": [step("cp-1", "master", "timer", did("x"))]}])
+    (made.place / "warning").write_text("warning: created the key `/state/backup-identity.txt`")
+    code, output, _ = made.run()
+    assert code == 0, output
+    assert "created the key `/state/backup-identity.txt`" in output
+
+
+def test_the_last_wait_decides_on_a_cluster_that_settles_slowly(play):
+    made = play([{"cp-1": [step("cp-1", "worker", "joined", did("x"))]}])
+    (made.place / "unsettled").write_text("")
+    code, output, _ = made.run()
+    assert code == 0, output
+    assert made.log()[-2:] == ["settle", "status"]
 
 
 def test_nothing_to_do_changes_nothing(play):
@@ -314,6 +335,7 @@ def test_the_provider_has_its_turn_when_hosts_had_theirs(play):
         "provide target cp-3",
         "ask",
         "release",
+        "settle",
         "status",
     ]
     # The lock, its own step, and two rounds of provider steps.

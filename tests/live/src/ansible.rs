@@ -1,6 +1,7 @@
 //! Tests the Ansible collection over real SSH.
 //!
-//! `site.yml` turns blank hosts into a cluster, although some plays are killed halfway. Afterwards neither a second play nor `quorate apply` finds
+//! `site.yml` turns blank hosts into a cluster, although some plays are killed halfway. It gets the default backup schedule.
+//! Afterwards neither a second play nor `quorate apply` finds
 //! anything to do. Check mode reports a setting that was changed by hand, and a play restores it. While a control-plane node is down, no other one
 //! joins; once all are up, two join. Finally `quorate apply` builds the same cluster on the same hosts, blank again.
 
@@ -24,7 +25,7 @@ use crate::{
     bare::Bare,
     bring_up::healthy,
     host_state,
-    judge::{Api, ETCDCTL, listings, members, same},
+    judge::{self, Api, ETCDCTL, members, same},
     pages::{self, Reading},
     ssh_serial::{admit, operators_key},
     stage::{Stage, finish, said, tail},
@@ -44,6 +45,13 @@ const HOSTS: [(&str, u8); 5] = [
 /// The playbook that builds the cluster of the cluster file.
 pub const SITE: &str = "quorate.cluster.site";
 const LATER: [(&str, u8); 2] = [("cp-4", 14), ("cp-5", 15)];
+
+/// The stored backups, in a line of [`host_state::taken`].
+const BACKUPS: host_state::Exception = host_state::Exception {
+    on: &CONTROL_PLANE,
+    begin: "file /var/lib/quorate/backups/",
+    why: "backups are named after their time, and encrypted",
+};
 
 /// Path of the Ansible installation. `cargo xtask test` installs it.
 pub const ANSIBLE: &str = "QUORATE_ANSIBLE";
@@ -85,20 +93,48 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             hosts.holds(host, "test -z \"$(ls -A /run/quorate/tickets)\""),
         );
     }
+    scheduled(stage, &hosts, &CONTROL_PLANE);
+    let key = stage.directory.join("state/quorate/backup-identity.txt");
+    stage.check("the controller has the key of the backups", key.is_file());
     nothing_to_do(stage, &hosts, SITE, &file, &names)?;
     turned(stage, &hosts, &names)?;
     let by_plays = host_state::taken(&hosts, &names)?;
     grown(stage, &hosts, &file, &api)?;
     drop(hosts);
+    let exceptions = [host_state::OF_ITS_TIME, &[BACKUPS]].concat();
     let again = Again {
         name: NAME,
         subnet: SUBNET,
         hosts: &HOSTS,
         file: &file,
         empty: &|hosts| admit(hosts, "w-1", "ops", &ops.1),
-        exceptions: host_state::OF_ITS_TIME,
+        exceptions: &exceptions,
     };
     again.by_apply(stage, &by_plays)
+}
+
+/// Checks that these control-plane nodes have the timer and a backup.
+fn scheduled(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
+    let script = "systemctl is-active quorate-backup.timer; ls /var/lib/quorate/backups/*.age";
+    for node in nodes {
+        let found = hosts.run(node, script);
+        stage.check(
+            &format!("{node} has an active timer and a backup"),
+            found.is_ok(),
+        );
+        if let Err(error) = found {
+            stage.say(&format!("        {error:#}"));
+        }
+    }
+}
+
+/// The files of these hosts, without those of a scheduled backup: its timer may fire at any time.
+fn listings(hosts: &Bare, names: &[&str]) -> Result<BTreeSet<String>> {
+    let mut files = judge::listings(hosts, names)?;
+    files.retain(|line| {
+        !line.contains(": /var/lib/quorate/backup") || line.contains("/backup-schedule.json ")
+    });
+    Ok(files)
 }
 
 /// Runs a play in check mode on blank hosts.
@@ -109,6 +145,10 @@ fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
     stage.check(
         "it shows what differs",
         said(&checked).contains("net.ipv4.ip_forward"),
+    );
+    stage.check(
+        "it shows the default backup schedule",
+        said(&checked).contains("a timer takes a backup every 12 h"),
     );
     let looked = listings(hosts, names)?;
     same(stage, "and changed no file on any host", &looked, &empty);
@@ -166,7 +206,7 @@ fn turned(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
 }
 
 /// Adds two control-plane nodes to the cluster file. While one of the existing three is down, a play lets neither join. Once it is up, both join.
-/// That play also sets the backup schedule of the file.
+/// They inherit the backup schedule.
 fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     for (host, number) in LATER {
         hosts.grow(host, number)?;
@@ -178,9 +218,11 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
         .collect();
     let larger = text.replace("workers:\n", &format!("{added}workers:\n"));
     anyhow::ensure!(larger != text, "the cluster file has workers");
-    fs::write(file, larger.replace("backups: false", "backups: {}"))?;
+    fs::write(file, larger)?;
     trust(stage, hosts, file, &LATER)?;
 
+    // Plays write no journal, except when they spread cluster DNS.
+    stage.tell(NAME, Happened::ByHand);
     hosts.power_off("cp-3")?;
     let before = members(hosts, "cp-1")?;
     let refused = play(stage, OLDEST, SITE, &[])?;
@@ -216,13 +258,7 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     );
     let control_plane_nodes = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
     api.whole(stage, hosts, &control_plane_nodes, &["w-1"])?;
-    let scheduled = "systemctl is-active quorate-backup.timer; ls /var/lib/quorate/backups/*.age";
-    stage.check(
-        "each control-plane node has a timer and a backup",
-        control_plane_nodes
-            .iter()
-            .all(|node| hosts.holds(node, scheduled)),
-    );
+    scheduled(stage, hosts, &control_plane_nodes);
     fs::write(file, text)?;
     Ok(())
 }
@@ -282,7 +318,7 @@ pub fn trust(stage: &mut Stage, hosts: &Bare, file: &str, which: &[(&str, u8)]) 
 fn files(stage: &mut Stage, hosts: &Bare, ops_key: &str) -> Result<String> {
     let root_key = hosts.identity("cp-1")?.display().to_string();
     let text = format!(
-        "apiVersion: quorate/v1\nbackups: false\n\
+        "apiVersion: quorate/v1\n\
          name: {NAME}\n\
          endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: 172.31.70.201 }}] }}\n\
          controlPlane:\n  hosts:\n  \

@@ -14,8 +14,8 @@ use quorate_plan::{
 use serde::Serialize;
 
 use super::{
+    backup::by_default,
     goal::{GOALS, GoalArgument},
-    operation,
     plan::{refused, say_rest},
 };
 use crate::{
@@ -168,11 +168,11 @@ async fn foreseen(
 ) -> Result<(), Failure> {
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.say_warnings(console);
-    let (intent, world) = arguments
+    let (mut intent, world) = arguments
         .goal
         .intent(&cluster, &arguments.accept.accept, reach)
         .await?;
-    let planned = operation::plan(&intent, &world, console).await?;
+    let planned = by_default::foresee(&cluster, &mut intent, &world, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
     say_rest(planning, console);
     if let Some(failure) = refused(planning) {

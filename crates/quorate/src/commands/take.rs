@@ -10,10 +10,10 @@ use quorate_plan::{Goal, spec::Provider};
 use serde::Serialize;
 
 use super::{
+    backup::by_default,
     bundle::check_components,
     convert::{say_where_the_backup_goes, say_where_the_way_back_ends},
     goal::GoalArgument,
-    operation,
     plan::{refused, say_rest, say_to_register},
     upgrade,
 };
@@ -88,11 +88,11 @@ pub(super) async fn take(
         );
     }
     super::backup::prepare_own_key(&cluster, console)?;
-    let (intent, world) = arguments
+    let (mut intent, world) = arguments
         .goal
         .intent(&cluster, &arguments.accept.accept, reach)
         .await?;
-    let planned = operation::plan(&intent, &world, console).await?;
+    let planned = by_default::plan(&mut cluster, &mut intent, &world, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
     say_to_register(&planning.plan, &intent.spec, console);
     say_rest(planning, console);
@@ -103,6 +103,7 @@ pub(super) async fn take(
     let token = if planning.plan.is_empty() {
         // As in `apply`: end an operation that was killed right after its last step.
         fence::release_left_over(&world, seen, &intent).await;
+        by_default::end(&cluster, &intent)?;
         known::forget_reset(&cluster, &intent, seen, console)?;
         None
     } else {
@@ -132,6 +133,7 @@ pub(super) async fn take(
             )
             .await?;
         }
+        by_default::begin(&cluster, &intent, seen)?;
         known::remember(&cluster, &intent)?;
         let operator = world.operator(&identity::new_run_id());
         let held = fence::take(&world.hosts, seen, &intent, &planning.plan, &operator)
@@ -207,6 +209,7 @@ pub(super) async fn release(
         }
     }
     let seen = observe(&world, intent).await;
+    by_default::released(&cluster, intent, &seen)?;
     known::forget_reset(&cluster, intent, &seen, console)?;
     if left > 0 {
         let message = format!("the lock is still held on {}", counted(left, "host"));

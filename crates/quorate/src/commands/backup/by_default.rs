@@ -1,7 +1,7 @@
 //! The default schedule of a new cluster whose file has no `backups`. Start at [`plan`].
 //!
 //! The schedule is set after the bootstrap, when the hosts no longer show that the cluster is new. So the operator's machine remembers it, for an
-//! `apply` that is interrupted in between.
+//! `apply` or a play that is interrupted in between.
 
 use std::{fs, io::ErrorKind};
 
@@ -13,7 +13,10 @@ use crate::{
     cluster::ClusterFile, commands::operation, console::Console, exit::Exit, failure::Failure,
 };
 
-/// Plans `apply`. If the default schedule is due, the file and the intent continue as if they had `backups: {}`.
+/// Stands for the operator's key in steps that are only shown.
+const FUTURE_KEY: &str = "the key of this machine";
+
+/// Plans an operation. If the default schedule is due, the file and the intent continue as if they had `backups: {}`.
 ///
 /// # Errors
 /// When the operator interrupts it, or the key cannot be created.
@@ -34,7 +37,32 @@ pub(in crate::commands) async fn plan<H: Hosts, I: Infra>(
     }
 }
 
+/// Like [`plan`], for steps that are only shown. It creates no key, so the plan must not be run or saved.
+///
+/// # Errors
+/// When the operator interrupts it.
+pub(in crate::commands) async fn foresee<H: Hosts, I: Infra>(
+    cluster: &ClusterFile,
+    intent: &mut Intent,
+    world: &Environment<H, I>,
+    console: &mut Console,
+) -> Result<Planned, Failure> {
+    if intent.goal == Goal::Converge && intent.own_recipients.is_empty() {
+        intent.own_recipients.push(FUTURE_KEY.to_owned());
+    }
+    loop {
+        let planned = operation::plan(intent, world, console).await?;
+        if intent.spec.backups.is_some() || !is_due(cluster, intent, &planned.seen) {
+            return Ok(planned);
+        }
+        intent.spec.backups = Some(BackupSchedule::default());
+    }
+}
+
 fn is_due(cluster: &ClusterFile, intent: &Intent, seen: &Observation) -> bool {
+    if intent.goal != Goal::Converge {
+        return false;
+    }
     let is_new = creates_cluster(intent, seen)
         || cluster.state().schedule_pending().exists()
         || lock_has_default(seen);
@@ -90,6 +118,30 @@ pub(in crate::commands) fn end(cluster: &ClusterFile, intent: &Intent) -> Result
     if !applied && !matches!(intent.goal, Goal::ScheduleBackups { .. }) {
         return Ok(());
     }
+    forget(cluster)
+}
+
+/// After the lock of a relayed operation was released, which also happens before its goal is reached: the default is no longer due if that operation
+/// was to set no schedule, or all control-plane nodes have one.
+///
+/// # Errors
+/// If that cannot be recorded.
+pub(in crate::commands) fn released(
+    cluster: &ClusterFile,
+    intent: &Intent,
+    seen: &Observation,
+) -> Result<(), Failure> {
+    let all_have_one = intent.spec.control_plane.keys().all(|node| {
+        seen.host(node)
+            .is_ok_and(|facts| matches!(facts.backups.get(), Ok(Some(own)) if own.enabled))
+    });
+    if intent.goal == Goal::Converge && (intent.spec.backups.is_none() || all_have_one) {
+        forget(cluster)?;
+    }
+    Ok(())
+}
+
+fn forget(cluster: &ClusterFile) -> Result<(), Failure> {
     let path = cluster.state().schedule_pending();
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
