@@ -65,7 +65,7 @@
       run_once: true
       become: false
       changed_when: "'all pods of cluster DNS run on one node' in quorate_settled.stderr"
-      # If the next task runs, it waits longer and decides.
+      # In site.yml, the next task waits longer and decides.
       failed_when: quorate_settled.rc != 0 and not quorate_adds_nodes | default(false)
       when: quorate_moves_pods | default(false) or (quorate_adds_nodes | default(false) and (quorate_taken.stdout | from_json).steps > 0)
       register: quorate_settled
