@@ -206,7 +206,7 @@ fn turned(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
 }
 
 /// Adds two control-plane nodes to the cluster file. While one of the existing three is down, a play lets neither join. Once it is up, both join.
-/// They inherit the backup schedule.
+/// That play also sets the backup schedule of the file.
 fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     for (host, number) in LATER {
         hosts.grow(host, number)?;
@@ -218,7 +218,7 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
         .collect();
     let larger = text.replace("workers:\n", &format!("{added}workers:\n"));
     anyhow::ensure!(larger != text, "the cluster file has workers");
-    fs::write(file, larger)?;
+    fs::write(file, format!("{larger}backups: {{ keep: 7 }}\n"))?;
     trust(stage, hosts, file, &LATER)?;
 
     // Plays write no journal, except when they spread cluster DNS.
@@ -259,6 +259,13 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     let control_plane_nodes = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
     api.whole(stage, hosts, &control_plane_nodes, &["w-1"])?;
     scheduled(stage, hosts, &control_plane_nodes);
+    let keeps = "grep -Eq '\"keep\": *7' /var/lib/quorate/backup-schedule.json";
+    stage.check(
+        "all of them have the schedule of the file",
+        control_plane_nodes
+            .iter()
+            .all(|node| hosts.holds(node, keeps)),
+    );
     fs::write(file, text)?;
     Ok(())
 }
