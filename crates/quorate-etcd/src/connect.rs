@@ -4,16 +4,16 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
+
+use crate::credentials::Credentials;
 
 /// How many of the member's first bytes are read before the connection is used. A SETTINGS frame is shorter.
 const GREETING_BYTES: usize = 256;
@@ -110,44 +110,12 @@ impl ConnectError {
 }
 
 pub(crate) fn tls_config(tls: &Tls) -> Result<rustls::ClientConfig, EndpointError> {
-    let pem = |what| move |source| EndpointError::Pem { what, source };
-    let mut roots = rustls::RootCertStore::empty();
-    for cert in CertificateDer::pem_slice_iter(&tls.ca_pem) {
-        let cert = cert.map_err(pem("CA certificate"))?;
-        roots
-            .add(cert)
-            .map_err(|source| EndpointError::Certificate {
-                what: "CA certificate",
-                source,
-            })?;
-    }
-    if roots.is_empty() {
-        return Err(EndpointError::Pem {
-            what: "CA certificate",
-            source: rustls_pki_types::pem::Error::NoItemsFound,
-        });
-    }
-    let chain = CertificateDer::pem_slice_iter(&tls.cert_pem)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(pem("client certificate"))?;
-    if chain.is_empty() {
-        return Err(EndpointError::Pem {
-            what: "client certificate",
-            source: rustls_pki_types::pem::Error::NoItemsFound,
-        });
-    }
-    let key = PrivateKeyDer::from_pem_slice(&tls.key_pem).map_err(pem("client key"))?;
-    let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(
-        rustls::crypto::ring::default_provider(),
-    ))
-    .with_safe_default_protocol_versions()
-    .expect("ring supports the default protocol versions")
-    .with_root_certificates(roots)
-    .with_client_auth_cert(chain, key)
-    .map_err(|source| EndpointError::Certificate {
-        what: "client certificate with its key",
-        source,
-    })?;
+    let mut config = Credentials::from_pem(&tls.ca_pem, &tls.cert_pem, &tls.key_pem)?
+        .into_client_config(rustls::DEFAULT_VERSIONS)
+        .map_err(|source| EndpointError::Certificate {
+            what: "client certificate with its key",
+            source,
+        })?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
 }

@@ -18,12 +18,10 @@ use std::{
 
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
-use quorate_etcd::ClusterId;
+use quorate_etcd::{ClusterId, Credentials, EndpointError};
 use quorate_plan::schedule::BackupSchedule;
-use rustls::{
-    ClientConfig, RootCertStore, ServerConfig, server::WebPkiClientVerifier, version::TLS13,
-};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _};
+use rustls::{ServerConfig, server::WebPkiClientVerifier, version::TLS13};
+use rustls_pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -113,26 +111,24 @@ impl Channel {
         certificate: &[u8],
         key: &[u8],
     ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
-        let mut roots = RootCertStore::empty();
-        for one in CertificateDer::pem_slice_iter(authority) {
-            roots.add(one?)?;
-        }
-        let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<Vec<_>, _>>()?;
-        // The parser's error may quote a line of the key.
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "its key is not in PEM format")?;
-        let (roots, ring) = (
-            Arc::new(roots),
-            Arc::new(rustls::crypto::ring::default_provider()),
-        );
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), ring.clone());
-        let server = ServerConfig::builder_with_provider(ring.clone())
+        let own = match Credentials::from_pem(authority, certificate, key) {
+            Ok(own) => own,
+            // The parser's error may quote a line of the key.
+            Err(EndpointError::Pem {
+                what: Credentials::KEY,
+                ..
+            }) => return Err("its key is not in PEM format".into()),
+            Err(EndpointError::Pem { source, .. }) => return Err(source.into()),
+            Err(EndpointError::Certificate { source, .. }) => return Err(source.into()),
+            Err(other) => return Err(other.into()),
+        };
+        let ring = Arc::new(rustls::crypto::ring::default_provider());
+        let clients = WebPkiClientVerifier::builder_with_provider(own.roots.clone(), ring.clone());
+        let server = ServerConfig::builder_with_provider(ring)
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(clients.build()?)
-            .with_single_cert(chain.clone(), key.clone_key())?;
-        let client = ClientConfig::builder_with_provider(ring)
-            .with_protocol_versions(&[&TLS13])?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)?;
+            .with_single_cert(own.chain.clone(), own.key.clone_key())?;
+        let client = own.into_client_config(&[&TLS13])?;
         Ok(Self {
             acceptor: Arc::new(server).into(),
             connector: Arc::new(client).into(),
