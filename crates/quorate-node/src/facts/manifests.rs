@@ -1,5 +1,7 @@
 //! Static pod manifests: image, flags and mounts of the first container.
 
+mod pod;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -12,16 +14,15 @@ use quorate_plan::{
     Seen,
     dry_run::FILES,
     observation::{Manifest, ManifestFault},
-    proxies, secrets,
-    settings::SECRET_FILES,
+    secrets,
 };
-use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::{
     durable::{self, FileError},
     paths::Paths,
 };
+use pod::{Metadata, Pod};
 
 /// The content of the kubelet's folder for static pod manifests.
 #[derive(Default)]
@@ -200,180 +201,9 @@ fn digest(place: &Path) -> std::io::Result<String> {
     })
 }
 
-/// Where kubeadm writes files that differ between hosts: certificates, and the kubeconfigs of the components.
-const ISSUED: [&str; 3] = [
-    "/etc/kubernetes/pki/",
-    "/etc/kubernetes/controller-manager.conf",
-    "/etc/kubernetes/scheduler.conf",
-];
-
-/// The path on the host of a file that a flag refers to, resolved through the mounts. `None`: the flag refers to no file, to one that kubeadm issues
-/// for each host, or to one that the component writes.
-fn named_file(flag: &str, mounts: &[(String, String)]) -> Option<String> {
-    let (name, value) = flag.split_once('=')?;
-    let written = ["log", "dir"].iter().any(|word| name.contains(word));
-    if written || !value.starts_with('/') {
-        return None;
-    }
-    let below = |mount: &str| {
-        let rest = value.strip_prefix(mount)?;
-        (rest.is_empty() || rest.starts_with('/')).then_some(rest)
-    };
-    let found = mounts.iter().filter_map(|(inside, outside)| {
-        Some((inside.len(), format!("{outside}{}", below(inside)?)))
-    });
-    let (_, path) = found.max()?;
-    // Owners often put these among the certificates, which are mounted already.
-    let is_owners = SECRET_FILES.contains(&name.trim_start_matches("--"));
-    (is_owners || !ISSUED.iter().any(|issued| path.starts_with(issued))).then_some(path)
-}
-
 /// Parses a manifest. `path` is only used in messages. The digests of referenced files are not set yet.
 pub(crate) fn parse(path: &Path, text: &str) -> Result<Manifest, FileError> {
     Pod::read(path, text)?.describe(path)
-}
-
-impl Pod {
-    fn read(path: &Path, text: &str) -> Result<Self, FileError> {
-        let pod: Self = serde_saphyr::from_str(text).map_err(|err| {
-            let place = crate::shown::place_in_yaml(&err);
-            FileError::senseless(path, format!("it is not a pod manifest{place}"))
-        })?;
-        if pod.spec.containers.is_empty() {
-            return Err(FileError::senseless(path, "it has no container"));
-        }
-        Ok(pod)
-    }
-
-    /// Whether the pod has the name of one of kubeadm's pods.
-    fn is_kubeadms(&self) -> bool {
-        self.metadata.namespace == "kube-system" && FILES.contains(&self.metadata.name.as_str())
-    }
-
-    /// Only the image of a pod that kubeadm did not create. Its flags and files do not matter to Quorate, and may contain secrets.
-    fn image_alone(self) -> Manifest {
-        let container = self.spec.containers.into_iter().next();
-        Manifest {
-            image: container.map(|one| one.image).unwrap_or_default(),
-            flags: Vec::new(),
-            mounts: BTreeSet::new(),
-            files: BTreeMap::new(),
-            proxies: BTreeMap::new(),
-        }
-    }
-
-    fn describe(self, path: &Path) -> Result<Manifest, FileError> {
-        let spec = self.spec;
-        let container = spec
-            .containers
-            .into_iter()
-            .next()
-            .ok_or_else(|| FileError::senseless(path, "it has no container"))?;
-        let flags: Vec<String> = container
-            .command
-            .into_iter()
-            .chain(container.args)
-            .filter(|word| word.starts_with("--"))
-            .collect();
-        let outside = |mount: &Mount| {
-            let volume = spec.volumes.iter().find(|one| one.name == mount.name)?;
-            let host_path = volume.host_path.as_ref()?;
-            let trimmed = |path: &str| path.trim_end_matches('/').to_owned();
-            Some((trimmed(&mount.mount_path), trimmed(&host_path.path)))
-        };
-        let through: Vec<_> = container.volume_mounts.iter().filter_map(outside).collect();
-        let files = flags
-            .iter()
-            .filter_map(|flag| Some((named_file(flag, &through)?, String::new())))
-            .collect();
-        let variables = container.env.into_iter();
-        let proxies = variables.filter(|one| proxies::NAMES.contains(&one.name.as_str()));
-        let proxies = proxies.map(|one| {
-            let value = secrets::in_variable(&one.name, &one.value);
-            (one.name, value)
-        });
-        let mounts = spec
-            .volumes
-            .into_iter()
-            .filter_map(|volume| Some(volume.host_path?.path))
-            .collect();
-        Ok(Manifest {
-            image: container.image,
-            flags,
-            mounts,
-            files,
-            proxies: proxies.filter(|(_, value)| !value.is_empty()).collect(),
-        })
-    }
-}
-
-#[derive(Deserialize)]
-struct Pod {
-    #[serde(default)]
-    metadata: Metadata,
-    spec: Spec,
-}
-
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-struct Metadata {
-    #[serde(default)]
-    name: String,
-    #[serde(default = "default_namespace")]
-    namespace: String,
-}
-
-fn default_namespace() -> String {
-    "default".into()
-}
-
-#[derive(Deserialize)]
-struct Spec {
-    #[serde(default)]
-    containers: Vec<Container>,
-    #[serde(default)]
-    volumes: Vec<Volume>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Container {
-    #[serde(default)]
-    image: String,
-    #[serde(default)]
-    command: Vec<String>,
-    #[serde(default)]
-    args: Vec<String>,
-    #[serde(default)]
-    env: Vec<Variable>,
-    #[serde(default)]
-    volume_mounts: Vec<Mount>,
-}
-
-#[derive(Deserialize)]
-struct Variable {
-    name: String,
-    #[serde(default)]
-    value: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Mount {
-    name: String,
-    mount_path: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Volume {
-    #[serde(default)]
-    name: String,
-    host_path: Option<HostPath>,
-}
-
-#[derive(Deserialize)]
-struct HostPath {
-    path: String,
 }
 
 #[cfg(test)]
@@ -609,16 +439,5 @@ spec:
         assert!(known(&pods, &["kube-apiserver"]).get().is_ok());
         assert!(known(&pods, &FILES).get().is_err());
         assert!(manifests(&machine.paths).is_err());
-    }
-
-    #[test]
-    fn keys_for_secrets_among_the_certificates_are_compared() {
-        let mounts = [("/etc/kubernetes/pki".into(), "/etc/kubernetes/pki".into())];
-        let named = |name: &str| named_file(&format!("--{name}=/etc/kubernetes/pki/a"), &mounts);
-        assert_eq!(named("tls-cert-file"), None);
-        assert_eq!(
-            named("encryption-provider-config").unwrap(),
-            "/etc/kubernetes/pki/a"
-        );
     }
 }
