@@ -1,13 +1,14 @@
 //! An independent check of plans. It shares no code with the planner and does not know how a plan was made: it reads the steps in order and reports
 //! what no correct plan contains. Start at [`lint`]. Runs call [`sound`] before they change anything.
 
+mod interruption;
+mod membership;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     MemberId, NodeName, Observation,
     change::Change,
-    guard,
-    kubeadm::Peer,
     observation::{EtcdView, Member, Target},
     plan::{Plan, Stage},
     refusal::Refusal,
@@ -217,28 +218,6 @@ impl<'a> Reader<'a> {
         self.previous_change = stage.change.as_ref();
     }
 
-    /// After a removal that left two voters, the announced change must follow immediately.
-    fn follows(&mut self, change: &Change) {
-        let Some(promised) = self.must_follow.take() else {
-            return;
-        };
-        let kept = match (&promised, change) {
-            (Some(next), Change::AddVoter { node }) => next == node,
-            (Some(next), Change::RemoveMember { id, .. }) => self
-                .members
-                .get(id)
-                .is_some_and(|member| member.name == next.as_str()),
-            (None, _)
-            | (
-                Some(_),
-                Change::Bootstrap { .. } | Change::Interrupt { .. } | Change::Restore { .. },
-            ) => false,
-        };
-        if !kept {
-            self.find(format!("leaves two voters and continues with `{change}`"));
-        }
-    }
-
     fn targets(&mut self, infra: &InfraState) {
         match infra {
             InfraState::Machine { .. } | InfraState::MachineOff { .. } => {}
@@ -405,142 +384,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A stage that interrupts a voter must only act on that host, and must end when the host serves again.
-    fn interruption(&mut self, stage: &Stage) {
-        let Some(Change::Interrupt { node }) = &stage.change else {
-            return;
-        };
-        if let Some(other) = stage
-            .steps
-            .iter()
-            .find(|step| !matches!(&step.on, Place::Host(on) if on == node))
-        {
-            self.find(format!("acts on {} while {node} is interrupted", other.on));
-        }
-        let serves = |step: &Step| matches!(&step.ensure, Ensure::Host(HostState::Serving(state::Serving { node: on })) if on.name == *node);
-        if !stage.steps.last().is_some_and(serves) {
-            self.find(format!("does not wait until {node} serves again"));
-        }
-    }
-
-    /// Each phase of a restore is a stage of its own, in order. No member and no API server from before it is left.
-    fn restores(&mut self, stage: &Stage, ensure: &HostState) {
-        let needed = ensure.profile().change;
-        if !stage
-            .change
-            .as_ref()
-            .is_some_and(|change| needed.covers(change))
-        {
-            self.find(format!("`{ensure}` is outside its phase of the restore"));
-        }
-        if let (Some(Change::Restore { phase: before, .. }), Some(Change::Restore { phase, .. })) =
-            (self.previous_change, &stage.change)
-            && before >= phase
-        {
-            self.find(format!("hosts are {phase} after others are {before}"));
-        }
-        self.members.clear();
-        self.serving.clear();
-    }
-
-    /// The step interrupts a voter, and the clients of its API server.
-    fn stops_serving(&mut self, stage: &Stage, on: &NodeName, doing: &str) {
-        if self.is_member(on) && self.voters() > 1 && !interrupts(stage, on) {
-            self.find(format!("{on}, which votes, {doing} without a permit"));
-        }
-        if self.is_backend(on) && self.serving.contains(on) && self.serving.len() > 1 {
-            self.find(format!("{on} {doing} before it was drained"));
-        }
-    }
-
-    /// New components restart the container runtime, which interrupts a voter on the same host.
-    fn components(&mut self, stage: &Stage, on: &NodeName) {
-        let interrupted = interrupts(stage, on);
-        let votes = self.is_member(on) && self.voters() > 1;
-        if votes && !interrupted && matches!(guard::hosts_a_voter(self.seen, on), Ok(true)) {
-            self.find(format!(
-                "the container runtime of {on}, which votes, restarts without a permit"
-            ));
-        }
-    }
-
-    fn learner(&mut self, stage: &Stage, joining_node: &Peer) {
-        if !adds(stage, &joining_node.name) {
-            self.find(format!(
-                "learner for {} outside its change",
-                joining_node.name
-            ));
-        }
-        if let Some(other) = self.open_learner.clone() {
-            self.find(format!(
-                "learner for {} while {other} is one",
-                joining_node.name
-            ));
-        }
-        if !self.rendered.contains(&joining_node.name) {
-            self.find(format!(
-                "learner for {} before it was compared with the control-plane nodes",
-                joining_node.name
-            ));
-        }
-        self.open_learner = Some(joining_node.name.clone());
-        self.changes_membership = true;
-    }
-
-    fn voter(&mut self, stage: &Stage, joining_node: &Peer) {
-        if !adds(stage, &joining_node.name) {
-            self.find(format!(
-                "promotion of {} outside its change",
-                joining_node.name
-            ));
-        }
-        self.open_learner = None;
-        self.changes_membership = true;
-        self.to_join.remove(&joining_node.name);
-        self.joined.insert(joining_node.name.clone());
-        let url = joining_node.peer_url();
-        self.members
-            .retain(|_, member| !member.peer_urls.contains(&url));
-    }
-
-    fn member_goes(&mut self, stage: &Stage, step: &Step, on: &NodeName, member: MemberId) {
-        if !matches!(&stage.change, Some(Change::RemoveMember { id, .. }) if *id == member) {
-            self.find(format!("removal of {member} outside its change"));
-        }
-        self.changes_membership = true;
-        self.open_removal = None;
-        let Some(gone) = self.members.remove(&member) else {
-            return;
-        };
-        let own = matches!(self.seen.etcd_at(on), Ok(Some(view)) if view.member == member);
-        if own || gone.name == on.as_str() {
-            self.find(format!("{} removes itself", step.on));
-        }
-        if gone.learner {
-            return;
-        }
-        let answers = self
-            .seen
-            .etcd
-            .values()
-            .any(|view| matches!(view.get(), Ok(Some(view)) if view.member == member));
-        if self.leader == Some(member) && answers && self.voters() > 0 {
-            self.find(format!("removes {member} while it leads"));
-        }
-        // The replacement of this member could have joined first.
-        let others = self.to_join.iter().any(|node| node.as_str() != gone.name);
-        if self.all_healthy && others && self.voters().is_multiple_of(2) {
-            self.find(format!(
-                "removes the healthy member {member} before its replacement joins"
-            ));
-        }
-        if self.voters() == 2
-            && let Some(Change::RemoveMember { next, .. }) = &stage.change
-        {
-            self.must_follow = Some(next.clone());
-        }
-    }
-
     fn is_member(&self, node: &NodeName) -> bool {
         let voted = |member: &Member| member.name == node.as_str() && !member.learner;
         self.members.values().any(voted) || self.joined.contains(node)
@@ -580,10 +423,6 @@ impl<'a> Reader<'a> {
             self.find(format!("ends with {voters} voters, an even number"));
         }
     }
-}
-
-fn adds(stage: &Stage, joining_node: &NodeName) -> bool {
-    matches!(&stage.change, Some(Change::AddVoter { node }) if node == joining_node)
 }
 
 /// Whether the stage interrupts this host.
