@@ -19,9 +19,6 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// The name of the key in [`EndpointError::Pem`].
-    pub const KEY: &'static str = "client key";
-
     /// Parses the three parts.
     ///
     /// # Errors
@@ -57,7 +54,11 @@ impl Credentials {
                 source: rustls_pki_types::pem::Error::NoItemsFound,
             });
         }
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(pem(Self::KEY))?;
+        // The parser's error may quote a line of the key.
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| EndpointError::Pem {
+            what: "client key",
+            source: rustls_pki_types::pem::Error::NoItemsFound,
+        })?;
         Ok(Self {
             roots: Arc::new(roots),
             chain,

@@ -18,7 +18,7 @@ use std::{
 
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
-use quorate_etcd::{ClusterId, Credentials, EndpointError};
+use quorate_etcd::{ClusterId, Credentials};
 use quorate_plan::schedule::BackupSchedule;
 use rustls::{ServerConfig, server::WebPkiClientVerifier, version::TLS13};
 use rustls_pki_types::ServerName;
@@ -111,17 +111,7 @@ impl Channel {
         certificate: &[u8],
         key: &[u8],
     ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
-        let own = match Credentials::from_pem(authority, certificate, key) {
-            Ok(own) => own,
-            // The parser's error may quote a line of the key.
-            Err(EndpointError::Pem {
-                what: Credentials::KEY,
-                ..
-            }) => return Err("its key is not in PEM format".into()),
-            Err(EndpointError::Pem { source, .. }) => return Err(source.into()),
-            Err(EndpointError::Certificate { source, .. }) => return Err(source.into()),
-            Err(other) => return Err(other.into()),
-        };
+        let own = Credentials::from_pem(authority, certificate, key)?;
         let ring = Arc::new(rustls::crypto::ring::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(own.roots.clone(), ring.clone());
         let server = ServerConfig::builder_with_provider(ring)
