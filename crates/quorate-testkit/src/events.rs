@@ -22,7 +22,7 @@
 //! | `balancer-silent`, `balancer-leads` | the external load balancer has no backend, or forwards to the control-plane nodes |
 //! | `hairpin off`, `hairpin on` | it drops or forwards what a host sends to itself through it |
 //! | `nlb slow SECONDS`, `nlb blind`, `nlb sees`, `nlb silent`, `nlb answers`, `nlb forget HOST` | sets the delay of the Network Load Balancer's targets, makes its health checks fail or work again, makes the cloud API stop or start to respond, or deregisters a target manually |
-//! | `somebody-elses` | turns the cluster with one control-plane node into an existing cluster that Quorate did not create |
+//! | `unmanaged` | turns the cluster with one control-plane node into an existing cluster that Quorate did not create |
 //! | `straggler HOST PROGRAM`, `straggler-gone HOST` | a program there is connected to the control-plane node's old address, or no longer |
 //! | `quiet HOST SECONDS`, `comes-by-old-address HOST ADDRESS` | that host has recorded no client of the old address for that time, or records this one |
 //! | `flush-rules HOST` | the rule for the old address is no longer loaded there |
@@ -194,7 +194,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             let by = ready.iter().find(stays).expect("a master that stays");
             world.remove_member(by, member).expect("etcd takes it");
         }
-        ["somebody-elses"] => world.existing_cluster(),
+        ["unmanaged"] => world.existing_cluster(),
         ["straggler", _, program] => {
             let foreign = &mut world.machine_mut(&host()).disk.foreign;
             foreign.remaining_clients.insert((*program).to_owned());

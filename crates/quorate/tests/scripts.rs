@@ -181,7 +181,7 @@ async fn a_conversion_says_in_json_what_to_expect() {
     let plan = "quorate plan -o json -f @/small.yaml";
     let seen = run(&lab, plan, String::new()).await;
     assert!(!seen.contains("\"expected\""), "{seen}");
-    happen(&lab, "somebody-elses").await;
+    happen(&lab, "unmanaged").await;
     happen(&lab, "want controlPlane: { hosts: [{ name: cp-1, address: 10.0.0.11 }, { name: cp-2, address: 10.0.0.12 }, { name: cp-3, address: 10.0.0.13 }] }").await;
     let convert = "quorate convert -n -o json -f @/small.yaml";
     let seen = run(&lab, convert, String::new()).await;
@@ -211,7 +211,7 @@ async fn a_fence_knows_where_the_backup_goes() {
     let temporary = tempfile::tempdir().unwrap();
     let lab = Lab::new(temporary.path(), "small.yaml");
     run(&lab, "quorate apply --yes -f @/small.yaml", String::new()).await;
-    happen(&lab, "somebody-elses").await;
+    happen(&lab, "unmanaged").await;
     happen(&lab, "want controlPlane: { hosts: [{ name: cp-1, address: 10.0.0.11 }, { name: cp-2, address: 10.0.0.12 }, { name: cp-3, address: 10.0.0.13 }] }").await;
     let (_, recipient) = quorate_backup::keys::Identities::generate();
     let take = "quorate lock take -f @/small.yaml --out @/small.fence --backup /tmp/safe";
@@ -295,7 +295,7 @@ async fn a_conversion_is_told_by_host() {
     let lab = Lab::new(temporary.path(), "external.yaml");
     let apply = "quorate apply --yes -f @/external.yaml";
     run(&lab, apply, String::new()).await;
-    happen(&lab, "somebody-elses").await;
+    happen(&lab, "unmanaged").await;
     let path = lab.directory.join(lab.file);
     let text = fs::read_to_string(&path).unwrap();
     fs::write(&path, text + "network: { cni: none }\n").unwrap();
