@@ -80,3 +80,24 @@ impl Credentials {
             .with_client_auth_cert(self.chain, self.key)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_does_not_quote_a_key_that_lost_its_line_breaks() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let params = rcgen::CertificateParams::default();
+        let certificate = params.self_signed(&key).unwrap().pem();
+        let broken = key.serialize_pem().replacen('\n', " ", 1);
+        let pem = certificate.as_bytes();
+        assert!(matches!(
+            Credentials::from_pem(pem, pem, broken.as_bytes()),
+            Err(EndpointError::Pem {
+                what: "client key",
+                source: rustls_pki_types::pem::Error::NoItemsFound
+            })
+        ));
+    }
+}

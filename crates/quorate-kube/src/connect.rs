@@ -230,7 +230,6 @@ impl Target {
 }
 
 fn tls_config(config: &Kubeconfig) -> Result<rustls::ClientConfig, KubeError> {
-    // The messages of rustls and of the PEM parser contain none of the text.
     let refused = |what: &str, err: &dyn std::fmt::Display| KubeError::Request {
         why: format!("the {what} in the kubeconfig is not usable: {err}"),
     };
@@ -264,8 +263,9 @@ fn tls_config(config: &Kubeconfig) -> Result<rustls::ClientConfig, KubeError> {
                     &"there is no certificate in it",
                 ));
             }
+            // The parser's error may quote a line of the key.
             let key = PrivateKeyDer::from_pem_slice(key_pem)
-                .map_err(|err| refused("client key", &err))?;
+                .map_err(|_| refused("client key", &"it is no private key in PEM format"))?;
             builder
                 .with_client_auth_cert(chain, key)
                 .map_err(|err| refused("client certificate with its key", &err))?
