@@ -88,6 +88,8 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         Ending::Ran(ran) => {
             completed(&ran, cluster, console)?;
             let seen = interrupts.interruptible(observe(world, intent)).await?;
+            // An interrupted run has also locked hosts on which this one had no step left.
+            fence::release_left_over(world, &seen, intent).await;
             (seen, true)
         }
     };
