@@ -334,11 +334,14 @@ async fn a_missing_image_leaves_the_existing_cluster_unchanged() {
         let kube = world.kube_mut(&node("cp-1")).expect("it serves");
         kube.foreign.images.insert(IMAGE.into());
         kube.foreign.never_pulled.insert(IMAGE.into());
-        world.machine_mut(&node("cp-3")).disk.foreign.no_registry = true;
+        for host in ["cp-2", "cp-3"] {
+            world.machine_mut(&node(host)).disk.foreign.no_registry = true;
+        }
         world.settle();
     });
-    let risk = "image-unavailable=cp-3";
-    intent.accepted.insert(risk.parse().unwrap());
+    for risk in ["image-unavailable=cp-2", "image-unavailable=cp-3"] {
+        intent.accepted.insert(risk.parse().unwrap());
+    }
     // Everything but the operation lock and the length of etcd's log.
     let state = |world: &mut World| {
         let disks = ["cp-1", "w-1"].map(|host| {
