@@ -29,11 +29,12 @@ const MAIN_MAX: Duration = Duration::from_secs(36 * 60);
 const COLD_MAX: Duration = Duration::from_secs(75 * 60);
 
 /// The live cases that need Ansible.
-const PLAYS: [&str; 5] = [
+const PLAYS: [&str; 6] = [
     "ansible",
     "ansible-convert",
     "ansible-day2",
     "ansible-packages",
+    "cni-manifest",
     "convert-large",
 ];
 

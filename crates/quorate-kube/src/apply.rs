@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use crate::api::encoded;
+use crate::manifest::{Document, documents};
 use crate::{Client, KubeError, PatchKind};
 
 /// The field manager of server-side apply.
@@ -36,6 +38,12 @@ pub enum ApplyError {
     /// The manifest is not valid YAML. Nothing was sent.
     #[error("the manifest is not YAML")]
     Syntax(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The manifest has too many values or levels, or its aliases expand too far. Nothing was sent.
+    #[error("the manifest is too large or too deeply nested at line {line}")]
+    TooLarge {
+        /// Where reading stopped.
+        line: u64,
+    },
     /// A document lacks a field that every object needs. Nothing was sent.
     #[error("document {number} of the manifest has no `{field}`")]
     Field {
@@ -76,6 +84,9 @@ struct Resource {
     namespaced: bool,
 }
 
+/// Time between two discovery requests for a kind that the server does not serve yet.
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The kinds in the manifests that Quorate applies. For these no discovery request is needed.
 const KNOWN: &[(&str, &str, &str, bool)] = &[
     ("v1", "Namespace", "namespaces", false),
@@ -106,15 +117,6 @@ const KNOWN: &[(&str, &str, &str, bool)] = &[
     ),
 ];
 
-struct Document {
-    number: usize,
-    api_version: String,
-    kind: String,
-    name: String,
-    namespace: Option<String>,
-    object: Value,
-}
-
 impl Client {
     /// Applies every document of `manifest` in order, and stops at the first error. `within` is the time limit for each request. Applying the same
     /// manifest again changes nothing.
@@ -137,7 +139,7 @@ impl Client {
                 source,
             };
             let Some(resource) = self
-                .resource(&document.api_version, &document.kind, within)
+                .served(&document, &applied, within)
                 .await
                 .map_err(call)?
             else {
@@ -171,6 +173,33 @@ impl Client {
             });
         }
         Ok(applied)
+    }
+
+    /// Looks up the kind of a document. If the manifest has just defined it, waits until the server serves it.
+    async fn served(
+        &self,
+        document: &Document,
+        applied: &[Applied],
+        within: Duration,
+    ) -> Result<Option<Resource>, KubeError> {
+        let Document {
+            api_version, kind, ..
+        } = document;
+        let group = api_version.split('/').next().unwrap_or_default();
+        let is_defined = applied.iter().any(|earlier| {
+            let spec = &earlier.object["spec"];
+            earlier.kind == "CustomResourceDefinition"
+                && spec["group"] == group
+                && spec["names"]["kind"] == *kind
+        });
+        let deadline = Instant::now() + within;
+        loop {
+            let found = self.resource(api_version, kind, within).await?;
+            if found.is_some() || !is_defined || Instant::now() >= deadline {
+                return Ok(found);
+            }
+            sleep(DISCOVERY_INTERVAL).await;
+        }
     }
 
     async fn resource(
@@ -225,36 +254,4 @@ fn object_path(api_version: &str, plural: &str, namespace: Option<&str>, name: &
         Some(namespace) => format!("{group}/namespaces/{}/{plural}/{name}", encoded(namespace)),
         None => format!("{group}/{plural}/{name}"),
     }
-}
-
-fn documents(manifest: &str) -> Result<Vec<Document>, ApplyError> {
-    // The parser's own message would quote the lines around the error, which may contain a secret.
-    let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).map_err(|err| {
-        let (line, column) = err.location().map_or((0, 0), |l| (l.line(), l.column()));
-        ApplyError::Syntax(format!("at line {line}, column {column}").into())
-    })?;
-    objects
-        .into_iter()
-        .filter(|o| !o.is_null())
-        .enumerate()
-        .map(|(index, object)| document(index + 1, object))
-        .collect()
-}
-
-fn document(number: usize, object: Value) -> Result<Document, ApplyError> {
-    let text = |value: &Value, field| {
-        value
-            .as_str()
-            .filter(|t| !t.is_empty())
-            .map(str::to_owned)
-            .ok_or(ApplyError::Field { number, field })
-    };
-    Ok(Document {
-        number,
-        api_version: text(&object["apiVersion"], "apiVersion")?,
-        kind: text(&object["kind"], "kind")?,
-        name: text(&object["metadata"]["name"], "metadata.name")?,
-        namespace: object["metadata"]["namespace"].as_str().map(str::to_owned),
-        object,
-    })
 }

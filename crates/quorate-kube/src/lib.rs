@@ -14,6 +14,7 @@ mod connect;
 mod error;
 mod healthz;
 mod kubeconfig;
+mod manifest;
 mod servers;
 mod watch;
 

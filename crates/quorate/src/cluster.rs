@@ -35,6 +35,9 @@ use crate::{
 /// Maximum size of a package repository's key, in bytes. A key with many signatures has a few KiB.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
+/// Maximum size of the pod network's manifest. As JSON, it has to fit into one request to a host.
+const MANIFEST_BYTES_MAX: u64 = 5 << 20;
+
 /// A valid cluster file.
 #[derive(Clone, Debug)]
 pub struct ClusterFile {
@@ -121,7 +124,11 @@ impl ClusterFile {
         };
         if let Cni::Manifest { file, text } = &mut spec.network.cni {
             let manifest = beside(&path, file);
-            *text = text_file::read("the manifest of the pod network", &manifest)?;
+            *text = text_file::read_up_to(
+                MANIFEST_BYTES_MAX,
+                "the manifest of the pod network",
+                &manifest,
+            )?;
             if text.trim().is_empty() {
                 return Err(Failure::usage(format!(
                     "the manifest of the pod network, `{}`, is empty",

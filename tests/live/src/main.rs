@@ -23,6 +23,7 @@ mod bench_upgrade;
 mod blocks;
 mod bring_up;
 mod certificates;
+mod cni_manifest;
 mod conformance;
 mod conformance_images;
 mod conformance_suite;
@@ -126,6 +127,14 @@ const CASES: &[Case] = &[
         kubernetes: None,
         about: "the packaged program, three hosts over SSH and official components, without a bundle; the endpoint survives the loss of its holder",
         run: newcomer::run,
+    },
+    Case {
+        name: "cni-manifest",
+        full: true,
+        budget_s: 240,
+        kubernetes: None,
+        about: "a CNI manifest of more than 4 MiB is applied, and a play applies a change of it",
+        run: cni_manifest::run,
     },
     Case {
         name: "bad-hosts",

@@ -1,5 +1,7 @@
 //! Server-side apply of a manifest like Flannel's, and of kinds that need discovery.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use quorate_kube::{ApplyError, FieldManager, Reason};
 use serde_json::json;
 
@@ -219,4 +221,41 @@ async fn what_stops_an_apply_is_named() {
         .unwrap_err();
     assert!(matches!(err, ApplyError::Syntax(_)), "{err:?}");
     assert_eq!(server.seen().len(), before);
+}
+
+#[tokio::test]
+async fn a_kind_that_the_manifest_defines_is_waited_for() {
+    let discoveries = AtomicUsize::new(0);
+    let server = Server::start(move |seen| {
+        let listed = |name, kind| {
+            let resource = json!({"name": name, "kind": kind, "namespaced": false});
+            Reply::Json(200, json!({"resources": [resource]}))
+        };
+        match seen.path.as_str() {
+            "/apis/apiextensions.k8s.io/v1" => {
+                listed("customresourcedefinitions", "CustomResourceDefinition")
+            }
+            "/apis/example.org/v1" => match discoveries.fetch_add(1, Ordering::Relaxed) {
+                0 => status(404, "NotFound", "no such group"),
+                1 => listed("others", "Other"),
+                _ => listed("pools", "Pool"),
+            },
+            _ => Reply::Json(200, seen.body.clone()),
+        }
+    })
+    .await;
+    let manifest = "apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: pools.example.org}
+spec: {group: example.org, names: {kind: Pool}}
+---
+{apiVersion: example.org/v1, kind: Pool, metadata: {name: default}}
+";
+    let applied = server.client().apply(manifest, MANAGER, SOON).await;
+    assert_eq!(applied.unwrap()[1].kind, "Pool");
+    let path = server.seen().pop().unwrap().path;
+    assert!(
+        path.starts_with("/apis/example.org/v1/pools/default?"),
+        "{path}"
+    );
 }
