@@ -90,7 +90,7 @@ use stage::Stage;
 const CASES: &[Case] = &[
     Case {
         name: "bring-up",
-        full: false,
+        full: true,
         budget_s: 290,
         kubernetes: None,
         about: "three control-plane nodes bootstrap in parallel, a second apply, power-loss drills, all hosts off and on again",
@@ -99,7 +99,7 @@ const CASES: &[Case] = &[
     Case {
         name: "ordinary",
         full: false,
-        budget_s: 450,
+        budget_s: 540,
         kubernetes: None,
         about: "under load at both addresses: an ordinary single control-plane node becomes three, then the first one loses power",
         run: ordinary::run,
@@ -290,7 +290,7 @@ const CASES: &[Case] = &[
     },
     Case {
         name: "replace",
-        full: false,
+        full: true,
         budget_s: 285,
         kubernetes: None,
         about: "under load: a dead control-plane node is replaced, then the healthy one that leads etcd",

@@ -14,6 +14,15 @@ struct Ansible {
     variable: &'static str,
 }
 
+/// The collection's tests in the main tier: the plugins, and the rounds that all playbooks share. Each play takes several seconds.
+const MAIN_TIER_TESTS: [&str; 5] = [
+    "tests/unit/test_hosts.py",
+    "tests/unit/test_node.py",
+    "tests/unit/test_site.py::test_rounds_are_handed_over_one_after_another",
+    "tests/unit/test_site.py::test_requests_are_in_no_record",
+    "tests/unit/test_site.py::test_a_refusal_ends_the_play_for_all_and_keeps_the_fence",
+];
+
 /// What `ansible-test sanity` checks with nothing but itself. Its other tests download what they need from their makers' own host.
 const SANITY: &[&str] = &[
     "action-plugin-docs",
@@ -117,15 +126,20 @@ impl Test<'_> {
                 .env("HOME", target.join("ansible-home")),
         )?;
         self.tally.add(1, 0, 0);
-        let tested = if self.options.full { 2 } else { 1 };
+        let (tested, tests) = if self.options.full {
+            (2, &["tests/unit"][..])
+        } else {
+            (1, &MAIN_TIER_TESTS[..])
+        };
         for ansible in &ANSIBLES[..tested] {
-            let tests = "-q -p no:cacheprovider -n 2 --dist worksteal tests/unit".split(' ');
+            let options = "-q -p no:cacheprovider -n 2 --dist worksteal".split(' ');
             self.progress.run(
                 &format!(
                     "Tests of the Ansible collection with {}",
                     ansible.tool.name()
                 ),
                 program(ansible.tool.folder, "pytest")
+                    .args(options)
                     .args(tests)
                     .env("QUORATE_GUIDE", build::root().join("docs/guide")),
             )?;
