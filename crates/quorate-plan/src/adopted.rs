@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     cgroup::Cgroup,
     inheritance::{self, KUBEADM_GATES, KUBELET_CONFIGURATION, Origin},
+    manifest::COMPONENTS,
     settings::Settings,
 };
 
@@ -51,14 +52,6 @@ pub struct Adopted {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub proxies: BTreeMap<String, String>,
 }
-
-/// Components for which an operator can set arguments: the path in the ClusterConfiguration, and the name of the static pod.
-pub const COMPONENTS: [(&str, &str); 4] = [
-    ("apiServer", "kube-apiserver"),
-    ("controllerManager", "kube-controller-manager"),
-    ("scheduler", "kube-scheduler"),
-    ("etcd.local", "etcd"),
-];
 
 /// The part of a ClusterConfiguration for one component.
 fn component<'a>(fields: &'a mut Map<String, Value>, path: &str) -> Option<&'a mut Value> {

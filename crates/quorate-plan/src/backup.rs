@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::schedule::BackupSummary;
 use crate::{
-    NodeName, Spec,
-    kubeadm_output::{KubeadmConfig, Manifest},
-    schedule::BackupSchedule,
+    NodeName, Spec, kubeadm_config::KubeadmConfig, manifest::Manifest, schedule::BackupSchedule,
     settings::Settings,
 };
 

@@ -17,6 +17,7 @@ use crate::{
     NodeName, Observation,
     backup::BackupDescription,
     inheritance,
+    manifest::SYSTEM_MOUNTS,
     observation::{HostFacts, Kubelet, Manifest},
     proxies,
     seen::Missing,
@@ -28,15 +29,6 @@ pub const FILES: [&str; 4] = [
     "kube-apiserver",
     "kube-controller-manager",
     "kube-scheduler",
-];
-
-/// Folders that kubeadm mounts if the host has them. They contain the distribution's own certificates.
-pub const SYSTEM_MOUNTS: [&str; 5] = [
-    "/etc/ca-certificates",
-    "/etc/pki/ca-trust",
-    "/etc/pki/tls/certs",
-    "/usr/local/share/ca-certificates",
-    "/usr/share/ca-certificates",
 ];
 
 /// A setting in which a joining node would differ from every control-plane node.

@@ -42,9 +42,7 @@ use crate::{
 };
 
 pub use crate::{
-    address::EndpointName,
-    cgroup::Cgroup,
-    kubeadm_output::{KubeadmConfig, Manifest},
+    address::EndpointName, cgroup::Cgroup, kubeadm_config::KubeadmConfig, manifest::Manifest,
 };
 pub use balancer::Balancer;
 pub use bootstrap::Bootstrap;

@@ -12,10 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    adopted::COMPONENTS,
     digest::{digest, short},
     inheritance::KUBELET,
-    kubeadm_output::Manifest,
+    manifest::{COMPONENTS, Manifest},
 };
 
 pub use by_hand::{ByHand, SECRET_FILES};

@@ -3,8 +3,8 @@
 
 use serde_json::{Map, Value};
 
-use super::{COMPONENTS, Obstacle, component};
-use crate::{proxies, secrets};
+use super::{Obstacle, component};
+use crate::{manifest::COMPONENTS, proxies, secrets};
 
 /// Returns a setting's value without secrets. The arguments are the setting's name and value.
 type Hide = fn(&str, &str) -> String;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{ApiConversion, Readyz};
 use crate::{
     MemberId, NodeName,
-    kubeadm_output::KubeadmConfig,
+    kubeadm_config::KubeadmConfig,
     seen::{Missing, Seen},
 };
 

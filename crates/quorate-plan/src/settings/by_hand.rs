@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{API_SERVER, Component};
-use crate::{dry_run::SYSTEM_MOUNTS, kubeadm_output::Manifest};
+use crate::manifest::{Manifest, SYSTEM_MOUNTS};
 
 /// The arguments that name a file with secrets.
 pub const SECRET_FILES: [&str; 2] = ["encryption-provider-config", "token-auth-file"];

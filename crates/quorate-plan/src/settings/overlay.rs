@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{Component, NOTHING, Settings, VOLUME_PREFIX};
-use crate::adopted::COMPONENTS;
+use crate::manifest::COMPONENTS;
 
 impl Settings {
     /// The fields of a stored ClusterConfiguration with these settings. It may be older or newer than the running nodes, after a restore or during a

@@ -1,7 +1,7 @@
 //! Replaces Quorate's arguments and volumes in a manifest, and in kubeadm's ClusterConfiguration.
 
 use quorate_plan::{
-    adopted::COMPONENTS,
+    manifest::COMPONENTS,
     settings::{
         Component, Settings,
         overlay::{is_quorates, not_mounted, replace, section},

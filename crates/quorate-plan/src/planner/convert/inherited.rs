@@ -12,9 +12,9 @@ use super::{
 };
 use crate::{
     NodeName, Refusal,
-    adopted::COMPONENTS,
     dry_run::{FILES, NOTHING, kubelet_differences},
     inheritance::{self, Origin},
+    manifest::COMPONENTS,
     proxies, secrets,
     seen::Missing,
 };

@@ -1,10 +1,25 @@
-//! What kubeadm has written for a control plane, as observations and backups hold it.
+//! The static pods that kubeadm writes for a control plane, as observations and backups hold them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::adopted::Adopted;
+/// Components for which an operator can set arguments: the path in the ClusterConfiguration, and the name of the static pod.
+pub const COMPONENTS: [(&str, &str); 4] = [
+    ("apiServer", "kube-apiserver"),
+    ("controllerManager", "kube-controller-manager"),
+    ("scheduler", "kube-scheduler"),
+    ("etcd.local", "etcd"),
+];
+
+/// Folders that kubeadm mounts if the host has them. They contain the distribution's own certificates.
+pub(crate) const SYSTEM_MOUNTS: [&str; 5] = [
+    "/etc/ca-certificates",
+    "/etc/pki/ca-trust",
+    "/etc/pki/tls/certs",
+    "/usr/local/share/ca-certificates",
+    "/usr/share/ca-certificates",
+];
 
 /// A static pod's manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -34,18 +49,4 @@ impl Manifest {
                 .strip_prefix('=')
         })
     }
-}
-
-/// The relevant parts of the `kubeadm-config` ConfigMap.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct KubeadmConfig {
-    /// `kubernetesVersion`, without `v`.
-    pub kubernetes: String,
-    /// `controlPlaneEndpoint`. Empty if there is none.
-    pub endpoint: String,
-    /// The complete ClusterConfiguration and the kubelets' configuration, for clusters that another tool created or that are checked for a
-    /// conversion. `None`: Quorate created the cluster, and renders the configuration from the cluster file.
-    #[serde(default)]
-    pub adopted: Option<Box<Adopted>>,
 }

@@ -1,0 +1,19 @@
+//! The configuration that kubeadm stores in a cluster, as observations and backups hold it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::adopted::Adopted;
+
+/// The relevant parts of the `kubeadm-config` ConfigMap.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KubeadmConfig {
+    /// `kubernetesVersion`, without `v`.
+    pub kubernetes: String,
+    /// `controlPlaneEndpoint`. Empty if there is none.
+    pub endpoint: String,
+    /// The complete ClusterConfiguration and the kubelets' configuration, for clusters that another tool created or that are checked for a
+    /// conversion. `None`: Quorate created the cluster, and renders the configuration from the cluster file.
+    #[serde(default)]
+    pub adopted: Option<Box<Adopted>>,
+}
