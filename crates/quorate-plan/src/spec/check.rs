@@ -4,12 +4,12 @@
 use quorate_base::releases::SUPPORTED;
 
 use super::{
-    BringUp, Cni, NetworkSpec, Provider, Spec,
+    BringUp, Cni, NetworkSpec, Provider, Spec, components,
     endpoint::{self, Balancers},
     findings::Findings,
     hosts::{self, Found, Group, machines},
     inventory::{self, Groups, Inventory},
-    nets, official, packages,
+    nets,
     raw::{At, CniKey, File, Host, Key, ProviderKind},
 };
 use crate::{ClusterName, diagnostic::Code, spec::raw};
@@ -140,10 +140,10 @@ pub(super) fn check(
         &file.span,
     );
     let cni = cni(network.cni);
-    let packages = packages::packages(findings, file.components.as_ref(), kubernetes.as_deref());
+    let packages = components::packages(findings, file.components.as_ref(), kubernetes.as_deref());
 
     let (kind, nets, resolved, balancers) = (kind?, nets?, resolved?, balancers?);
-    Some(official::with_exceptions(Spec {
+    Some(components::with_exceptions(Spec {
         name: name?,
         kubernetes: kubernetes?,
         endpoint: resolved.name,

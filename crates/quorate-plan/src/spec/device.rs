@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{findings::Findings, raw::At};
+use super::{findings::Findings, read::At};
 use crate::diagnostic::Code;
 
 /// Maximum length of a device's name, in bytes. Names from udev have fewer than 120.

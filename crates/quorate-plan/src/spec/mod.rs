@@ -4,6 +4,7 @@
 
 mod backups;
 mod check;
+mod components;
 mod device;
 mod elsewhere;
 mod endpoint;
@@ -13,7 +14,6 @@ mod hosts;
 mod inventory;
 mod nets;
 mod network;
-mod official;
 mod packages;
 pub mod parse;
 mod raw;
@@ -38,8 +38,7 @@ use crate::{
 
 pub use device::EtcdDevice;
 pub use inventory::{Inventory, Listed};
-pub use official::{Official, Proxy};
-pub use packages::Packages;
+pub use packages::{Official, Packages, Proxy};
 pub use parse::{mentions_backups, parse, parse_with};
 pub use raw::schema;
 pub use target_group::TargetGroup;

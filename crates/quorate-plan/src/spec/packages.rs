@@ -1,17 +1,17 @@
 //! Kubernetes' programs from a package repository. Start at [`Packages`].
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::{
-    findings::Findings,
-    hosts,
-    official::{self, Official},
-    raw::{At, Components, Source},
-};
-use crate::diagnostic::Code;
+/// The server of Kubernetes' package repositories.
+const REPOSITORIES: &str = "https://pkgs.k8s.io";
 
-/// Maximum length of a repository's address, in bytes.
-const REPOSITORY_BYTES_MAX: usize = 500;
+/// The directory of Docker's repositories, which have the package `containerd.io`.
+const CONTAINERD_REPOSITORIES: &str = "https://download.docker.com/linux";
+
+/// The registry of Kubernetes' images.
+const IMAGES: &str = "registry.k8s.io";
 
 /// kubelet, kubeadm and kubectl of one exact version, from a signed repository of packages.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -84,123 +84,55 @@ fn without_revision(version: &str) -> &str {
     version.split_once('-').map_or(version, |(first, _)| first)
 }
 
-/// The packages in the file. The outer `None`: something is invalid, which was reported.
-pub(super) fn packages(
-    findings: &mut Findings<'_>,
-    components: Option<&Components>,
-    kubernetes: Option<&str>,
-) -> Option<Option<Packages>> {
-    let Some(components) = components else {
-        return Some(None);
-    };
-    let keys = [
-        ("repository", &components.repository),
-        ("key", &components.key),
-        ("version", &components.version),
-    ];
-    match components.source.as_ref().map(|at| at.value) {
-        Some(Source::Official) => {
-            return official::packages(findings, components, kubernetes).map(Some);
-        }
-        Some(Source::Packages) => only_official(findings, components),
-        // The source is an invalid word, which was reported. So it is unknown which keys belong to it.
-        None if components.written.contains("source") => return None,
-        Some(Source::Bundle | Source::Hosts) | None => {
-            only_official(findings, components);
-            for (key, written) in keys {
-                if let Some(written) = written {
-                    let why = "only `source: official` and `packages` install from a repository";
-                    hosts::no_meaning(findings, written.span.clone(), key, why);
-                }
-            }
-            return Some(None);
-        }
-    }
-    for (key, written) in keys {
-        if written.is_none() && !components.written.contains(key) {
-            let found = findings.report(
-                Code::MissingKey,
-                components.span.clone(),
-                format!("components has no `{key}`"),
-            );
-            found.label = format!("`{key}` belongs here");
-        }
-    }
-    let repository = components.repository.as_ref();
-    let repository = repository.and_then(|written| repository_of(findings, written));
-    let version = components.version.as_ref();
-    let version = version.and_then(|written| version_of(findings, written, kubernetes));
-    Some(Some(Packages {
-        repository: repository?,
-        key_file: components.key.as_ref()?.value.clone(),
-        key: String::new(),
-        version: version?,
-        official: None,
-    }))
+/// Where the components come from if there is no bundle.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Official {
+    /// The URL above `core:/stable:/v1.NN/`, without a final slash.
+    pub repositories: String,
+    /// The URL above `debian/`, `ubuntu/`, `rhel/` and `centos/` of containerd's vendor, without a final slash.
+    pub containerd_repositories: String,
+    /// The file with the vendor's key, as the cluster file names it. Empty: hosts fetch the key from the repository.
+    pub containerd_key_file: String,
+    /// The content of that file. Empty until the command line has read it.
+    pub containerd_key: String,
+    /// kubeadm's `imageRepository`.
+    pub image_repository: String,
+    /// The URL of a mirror, by registry.
+    pub mirrors: BTreeMap<String, String>,
+    /// The proxy for packages and images.
+    pub proxy: Option<Proxy>,
 }
 
-/// Reports the keys that belong to `source: official`.
-fn only_official(findings: &mut Findings<'_>, components: &Components) {
-    for key in ["containerd", "imageRepository", "mirrors", "proxy"] {
-        if components.written.contains(key) {
-            let why = "it needs `source: official`";
-            hosts::no_meaning(findings, components.span.clone(), key, why);
+impl Default for Official {
+    fn default() -> Self {
+        Self {
+            repositories: REPOSITORIES.to_owned(),
+            containerd_repositories: CONTAINERD_REPOSITORIES.to_owned(),
+            containerd_key_file: String::new(),
+            containerd_key: String::new(),
+            image_repository: IMAGES.to_owned(),
+            mirrors: BTreeMap::new(),
+            proxy: None,
         }
     }
 }
 
-/// Whether this is a URL without credentials. Its characters must not change anything else in a configuration file.
-pub(super) fn is_url(address: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:/+%".contains(&byte);
-    let rest = ["https://", "http://"]
-        .into_iter()
-        .find_map(|scheme| address.strip_prefix(scheme));
-    rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with(['/', ':']))
-        && address.len() <= REPOSITORY_BYTES_MAX
-        && address.bytes().all(plain)
+/// An HTTP proxy.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Proxy {
+    /// Its URL, without credentials.
+    pub url: String,
+    /// Names, domains and networks that are reached directly: those in the cluster file, the endpoint, the pod network and the service network.
+    pub no_proxy: Vec<String>,
+    /// The addresses of the nodes, which are reached directly too. A host gets them with its configuration, and keeps them when nodes come and go.
+    pub nodes: Vec<String>,
 }
 
-/// Parses the address of a repository.
-fn repository_of(findings: &mut Findings<'_>, written: &At<String>) -> Option<String> {
-    let address = &written.value;
-    if is_url(address) {
-        return Some(address.clone());
+impl Proxy {
+    /// The value of `NO_PROXY`.
+    pub fn exceptions(&self) -> String {
+        [&self.no_proxy[..], &self.nodes[..]].concat().join(",")
     }
-    let short: String = address.chars().take(60).collect();
-    let found = findings.report(
-        Code::BadRepository,
-        written.span.clone(),
-        format!("`{short}` is not the address of a package repository"),
-    );
-    found.label = "expected https:// or http://, without user, question mark or space".into();
-    None
-}
-
-/// Parses the version of the packages, which has to match the cluster's Kubernetes version.
-pub(super) fn version_of(
-    findings: &mut Findings<'_>,
-    written: &At<String>,
-    kubernetes: Option<&str>,
-) -> Option<String> {
-    let version = &written.value;
-    // An invalid Kubernetes version was reported already.
-    let kubernetes = kubernetes?;
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+~".contains(&byte);
-    let revision = version
-        .strip_prefix(kubernetes)
-        .and_then(|rest| rest.strip_prefix('-'));
-    if revision.is_some_and(|revision| !revision.is_empty() && revision.bytes().all(plain)) {
-        return Some(version.clone());
-    }
-    let short: String = version.chars().take(60).collect();
-    let found = findings.report(
-        Code::PackageVersion,
-        written.span.clone(),
-        format!("`{short}` is not a version of packages of Kubernetes {kubernetes}"),
-    );
-    found.label = format!("expected {kubernetes} and a revision, as in {kubernetes}-1.1");
-    found
-        .help
-        .push("`apt-cache madison kubeadm` shows which versions a repository has".into());
-    None
 }

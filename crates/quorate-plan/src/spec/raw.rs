@@ -3,7 +3,11 @@
 //!
 //! A key is only added together with the code that uses it.
 
-use std::{borrow::Cow, collections::BTreeSet, ops::Range};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
@@ -11,9 +15,7 @@ pub(super) use super::read::At;
 use super::{
     BringUp,
     findings::Findings,
-    official::Mirrors,
     read::{Group, Read, word},
-    settings::ExtraArgs,
     yaml::Node,
 };
 use crate::timers::EtcdTimersSpec;
@@ -38,6 +40,34 @@ pub(super) type Key<T> = Option<At<T>>;
 
 /// The position of a group of keys, in bytes.
 pub(super) type Span = Range<usize>;
+
+/// The URL of a mirror, by registry.
+#[derive(Debug, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Mirrors(pub(super) BTreeMap<String, String>);
+
+/// The value of `extraArgs`: names with their values.
+#[derive(Debug)]
+pub(super) struct ExtraArgs(pub(super) Vec<(At<String>, String)>);
+
+impl JsonSchema for ExtraArgs {
+    fn schema_name() -> Cow<'static, str> {
+        "ExtraArgs".into()
+    }
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let value = json_schema!({ "type": ["string", "number", "boolean"] });
+        json_schema!({
+            "type": ["object", "array"],
+            "additionalProperties": value,
+            "items": {
+                "type": "object",
+                "properties": { "name": { "type": "string" }, "value": value },
+                "required": ["name", "value"],
+                "additionalProperties": false,
+            },
+        })
+    }
+}
 
 /// Declares groups of keys. An entry: `field = "key": optional Type,`. Fields after `+` are no keys.
 macro_rules! groups {

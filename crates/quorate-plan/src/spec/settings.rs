@@ -1,13 +1,11 @@
 //! Reads and checks the arguments and files of components in a cluster file.
 
-use std::{borrow::Cow, net::Ipv4Addr};
-
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use std::net::Ipv4Addr;
 
 use super::{
     endpoint::dns_name,
     findings::Findings,
-    raw::{At, File, KEYS, Span},
+    raw::{At, ExtraArgs, File, KEYS, Span},
     read::{Read, missing_key, shown, unknown_key},
     yaml::{Node, Value},
 };
@@ -16,10 +14,6 @@ use crate::{
     inheritance::KUBELET,
     settings::{API_SERVER, AUDIT_LOGS, SettingsSpec, place, reserved::objection},
 };
-
-/// The value of `extraArgs`: names with their values.
-#[derive(Debug)]
-pub(super) struct ExtraArgs(Vec<(At<String>, String)>);
 
 pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpec {
     let mut spec = SettingsSpec::default();
@@ -196,25 +190,6 @@ impl Read for ExtraArgs {
             }
         }
         Some(Self(read))
-    }
-}
-
-impl JsonSchema for ExtraArgs {
-    fn schema_name() -> Cow<'static, str> {
-        "ExtraArgs".into()
-    }
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let value = json_schema!({ "type": ["string", "number", "boolean"] });
-        json_schema!({
-            "type": ["object", "array"],
-            "additionalProperties": value,
-            "items": {
-                "type": "object",
-                "properties": { "name": { "type": "string" }, "value": value },
-                "required": ["name", "value"],
-                "additionalProperties": false,
-            },
-        })
     }
 }
 
