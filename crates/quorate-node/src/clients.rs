@@ -14,7 +14,7 @@ use crate::{
     command::Tools,
     durable::{self, FileError},
     error::ActionError,
-    facts::patience,
+    overload::patience,
     paths::Paths,
     resolve,
 };

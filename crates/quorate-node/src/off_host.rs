@@ -11,11 +11,14 @@ use std::{
 
 use quorate_backup::archive::{self, Entry, SNAPSHOT};
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_plan::{observation::Backup, wire::BACKUP_PART_BYTES_MAX};
-use serde::{Deserialize, Serialize};
+use quorate_plan::observation::Backup;
+use serde::Serialize;
 
 use crate::{
-    backup::take::{Origin, Taken},
+    backup::{
+        parts::{Offer, Parts},
+        take::{Origin, Taken},
+    },
     durable::{self, FileError},
     error::ActionError,
     facts::{self, CONVERSION_BACKUP, NOTE, kept},
@@ -55,13 +58,6 @@ pub enum BackupError {
     /// Reading or writing the stream failed.
     #[error("the transfer of the backup was interrupted")]
     Stream(#[source] io::Error),
-}
-
-/// A complete transfer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Offer {
-    pub(crate) bytes: u64,
-    pub(crate) sha256: String,
 }
 
 /// The last complete transfer from this host.
@@ -150,68 +146,6 @@ impl<R: Read> Read for Summed<R> {
             self.end.extend_from_slice(&to[hashed..read]);
         }
         Ok(read)
-    }
-}
-
-/// Writes the sealed bytes in parts.
-pub(crate) struct Parts<W> {
-    out: W,
-    part: Vec<u8>,
-    bytes: u64,
-    digest: Sha256,
-}
-
-impl<W: Write> Parts<W> {
-    pub(crate) fn new(out: W) -> Self {
-        Self {
-            out,
-            part: Vec::with_capacity(BACKUP_PART_BYTES_MAX as usize),
-            bytes: 0,
-            digest: Sha256::new(),
-        }
-    }
-
-    fn give(&mut self) -> io::Result<()> {
-        if self.part.is_empty() {
-            return Ok(());
-        }
-        let length = u32::try_from(self.part.len()).expect("a part is no longer than one may be");
-        self.out.write_all(&length.to_be_bytes())?;
-        self.out.write_all(&self.part)?;
-        self.digest.update(&self.part);
-        self.bytes += u64::from(length);
-        self.part.clear();
-        Ok(())
-    }
-
-    pub(crate) fn end(mut self) -> io::Result<Offer> {
-        self.give()?;
-        let digest = self.digest.finalize();
-        self.out.write_all(&0u32.to_be_bytes())?;
-        self.out.write_all(&self.bytes.to_be_bytes())?;
-        self.out.write_all(&digest)?;
-        self.out.flush()?;
-        Ok(Offer {
-            bytes: self.bytes,
-            sha256: facts::hex(&digest),
-        })
-    }
-}
-
-impl<W: Write> Write for Parts<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let space = BACKUP_PART_BYTES_MAX as usize - self.part.len();
-        let taken = space.min(bytes.len());
-        self.part.extend_from_slice(&bytes[..taken]);
-        if taken == space {
-            self.give()?;
-        }
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        // Small parts would be useless. The last part is written with the end.
-        Ok(())
     }
 }
 
@@ -329,6 +263,7 @@ mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
     use quorate_backup::keys::{self, Identities, KeyError};
+    use quorate_plan::wire::BACKUP_PART_BYTES_MAX;
 
     use super::*;
     use crate::testing::{self, Machine};

@@ -7,6 +7,7 @@ mod describe;
 pub(crate) mod files;
 pub(crate) mod metrics;
 mod partial;
+pub(crate) mod parts;
 pub(crate) mod programs;
 mod running;
 pub(crate) mod scheduled;

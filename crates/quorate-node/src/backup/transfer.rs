@@ -11,13 +11,13 @@ use quorate_backup::archive;
 use quorate_plan::wire::{BackupLine, BackupOrder, BackupSource};
 
 use super::{
+    parts::Parts,
     scheduled,
     take::{Origin, Taken, WorkFolder},
 };
 use crate::{
     durable::{self, FileError},
     error::ActionError,
-    off_host::Parts,
     paths::Paths,
     removal, shown,
 };

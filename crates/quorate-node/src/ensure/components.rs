@@ -12,37 +12,26 @@ use std::{
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 use quorate_plan::{
-    HostState, Permit, guard::may_restart_runtime, kubeadm::RuntimeSettings, observation::Cgroup,
-    spec::Packages, state,
+    HostState, Permit, guard::may_restart_runtime, kubeadm::RuntimeSettings, spec::Packages, state,
 };
 
 use super::{Act, TOOL_WITHIN, Work, official, packages};
+pub(super) use crate::containerd::CONTAINERD_CONFIG;
 use crate::{
     bundle::{BundleFile, Manifest, Role},
     command,
     command::Command,
+    containerd::{
+        CONTAINERD_DROP_IN, containerd_config, containerd_unit, hard_limit, set_up_containerd,
+    },
     durable::{self, FileError},
     error::ActionError,
     facts::{Installed, InstalledFile},
     paths::Paths,
 };
 
-pub(crate) const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
-
-/// Settings of containerd's unit that its package cannot know.
-pub(super) const CONTAINERD_DROP_IN: &str =
-    "/etc/systemd/system/containerd.service.d/10-quorate.conf";
-
 /// Programs that no package contains: the bundle's plugin for the pod network, and etcd's tools.
 const NOT_PACKAGED: [&str; 3] = ["flannel", "etcdctl", "etcdutl"];
-
-/// The folder in which owners configure mirrors and certificates of registries. The default of containerd 2.2 is a list of two folders, which it
-/// misinterprets as the name of one.
-pub(crate) const REGISTRIES: &str = "/etc/containerd/certs.d";
-
-/// Number of file descriptors that containerd requests: one for the output of each container, and more. The official package requests an unlimited
-/// number.
-const DESCRIPTORS: u64 = 1 << 20;
 
 impl Act for state::Components {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
@@ -155,7 +144,7 @@ fn install(paths: &Paths, id: &str, runtime: &RuntimeSettings) -> Result<Install
         ),
     ] {
         durable::write_if_different(&paths.at(path), text.as_bytes(), 0o644)?;
-        note(paths, &mut files, path.into());
+        InstalledFile::note(paths, &mut files, path.into());
     }
     Ok(Installed {
         bundle: id.to_owned(),
@@ -179,7 +168,7 @@ fn beside_packages(
     set_up_containerd(paths, runtime)?;
     let own = [CONTAINERD_CONFIG, CONTAINERD_DROP_IN].map(str::to_owned);
     for path in own.into_iter().chain(packages::files()) {
-        note(paths, &mut files, path.into());
+        InstalledFile::note(paths, &mut files, path.into());
     }
     Ok(Installed {
         bundle: id.to_owned(),
@@ -188,23 +177,6 @@ fn beside_packages(
         rpms: BTreeMap::new(),
         files,
     })
-}
-
-/// Writes the configuration files for the distribution's containerd.
-fn set_up_containerd(paths: &Paths, runtime: &RuntimeSettings) -> Result<(), ActionError> {
-    let config = packaged_config(runtime);
-    durable::write_if_different(&paths.at(CONTAINERD_CONFIG), config.as_bytes(), 0o644)?;
-    lower_limits(paths, runtime)
-}
-
-/// Adapts the unit of containerd's package to a machine inside another one.
-pub(super) fn lower_limits(paths: &Paths, runtime: &RuntimeSettings) -> Result<(), ActionError> {
-    if !runtime.kind.oom_score_adjustable {
-        let limits = durable::read_text(&paths.at("/proc/1/limits"))?.unwrap_or_default();
-        let drop_in = nested_drop_in(&limits);
-        durable::write_if_different(&paths.at(CONTAINERD_DROP_IN), drop_in.as_bytes(), 0o644)?;
-    }
-    Ok(())
 }
 
 /// Installs those programs and CNI plugins of a bundle whose names are `wanted`.
@@ -231,16 +203,10 @@ fn place_files(
             if !as_known {
                 place_file(file, &folder, &paths.at(&at))?;
             }
-            note(paths, &mut files, at);
+            InstalledFile::note(paths, &mut files, at);
         }
     }
     Ok(files)
-}
-
-pub(super) fn note(paths: &Paths, files: &mut BTreeMap<PathBuf, InstalledFile>, at: PathBuf) {
-    if let Some(file) = InstalledFile::of(&paths.at(&at)) {
-        files.insert(at, file);
-    }
 }
 
 /// Copies a file, or links to it if the bundle is on a read-only file system, as on local hosts.
@@ -262,111 +228,6 @@ pub(super) fn place_file(file: &BundleFile, folder: &Path, to: &Path) -> Result<
     }
     // Replace the file by renaming: the old program may be running.
     Ok(durable::rename(&new, to)?)
-}
-
-/// The maximum number of file descriptors for systemd's own processes. Without CAP_SYS_RESOURCE, a unit cannot request more.
-fn hard_limit(paths: &Paths) -> Result<u64, FileError> {
-    let limits = durable::read_text(&paths.at("/proc/1/limits"))?.unwrap_or_default();
-    Ok(parse_hard_limit(&limits, "Max open files").unwrap_or(DESCRIPTORS))
-}
-
-/// The hard limit in one line of `/proc/PID/limits`. `None`: there is no limit.
-fn parse_hard_limit(limits: &str, name: &str) -> Option<u64> {
-    let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
-    line.split_whitespace().nth(1)?.parse().ok()
-}
-
-/// Lowers the limits in the package's unit, which requests more than a machine inside another one may have.
-fn nested_drop_in(limits: &str) -> String {
-    let limit = |name, least: Option<u64>| match (parse_hard_limit(limits, name), least) {
-        (Some(hard), Some(least)) => hard.min(least).to_string(),
-        (Some(hard), None) => hard.to_string(),
-        (None, Some(least)) => least.to_string(),
-        (None, None) => "infinity".to_owned(),
-    };
-    format!(
-        "# Written by Quorate; changes are overwritten.\n[Service]\nOOMScoreAdjust=\nLimitNOFILE={}\nLimitNPROC={}\nLimitCORE={}\n",
-        limit("Max open files", Some(DESCRIPTORS)),
-        limit("Max processes", None),
-        limit("Max core file size", None),
-    )
-}
-
-/// containerd's settings that depend on the machine: whether systemd manages the control groups, and a line about OOM scores.
-fn of_the_machine(runtime: &RuntimeSettings) -> (bool, &'static str) {
-    let systemd = match runtime.kind.cgroup {
-        Cgroup::V1 => false,
-        Cgroup::V2 => true,
-    };
-    let restrict = if runtime.kind.oom_score_adjustable {
-        ""
-    } else {
-        // Without CAP_SYS_RESOURCE, containerd cannot lower the OOM score of a sandbox, and every sandbox would fail.
-        "restrict_oom_score_adj = true\n"
-    };
-    (systemd, restrict)
-}
-
-/// containerd's configuration in version 2 of its format, which every distribution's containerd supports, from 1.6 on.
-pub(super) fn packaged_config(runtime: &RuntimeSettings) -> String {
-    let (systemd, restrict) = of_the_machine(runtime);
-    format!(
-        "# Written by Quorate; changes are overwritten.\n\
-         version = 2\n\n\
-         [plugins.\"io.containerd.grpc.v1.cri\"]\n\
-         sandbox_image = \"{}\"\n\
-         {restrict}\n\
-         [plugins.\"io.containerd.grpc.v1.cri\".registry]\n\
-         config_path = \"{REGISTRIES}\"\n\n\
-         # Where Kubernetes' packages put the plugins; the distribution's would be looked for elsewhere.\n\
-         [plugins.\"io.containerd.grpc.v1.cri\".cni]\n\
-         bin_dir = \"/opt/cni/bin\"\n\
-         conf_dir = \"/etc/cni/net.d\"\n\n\
-         [plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc]\n\
-         runtime_type = \"io.containerd.runc.v2\"\n\n\
-         [plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc.options]\n\
-         SystemdCgroup = {systemd}\n",
-        runtime.pause_image
-    )
-}
-
-pub(super) fn containerd_config(runtime: &RuntimeSettings) -> String {
-    let (systemd, restrict) = of_the_machine(runtime);
-    format!(
-        "# Written by Quorate; changes are overwritten.\n\
-         version = 3\n\n\
-         [plugins.\"io.containerd.cri.v1.images\".pinned_images]\n\
-         sandbox = \"{}\"\n\n\
-         [plugins.\"io.containerd.cri.v1.images\".registry]\n\
-         config_path = \"{REGISTRIES}\"\n\n\
-         [plugins.\"io.containerd.cri.v1.runtime\"]\n\
-         {restrict}\n\
-         [plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.runc]\n\
-         runtime_type = \"io.containerd.runc.v2\"\n\n\
-         [plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.runc.options]\n\
-         SystemdCgroup = {systemd}\n",
-        runtime.pause_image
-    )
-}
-
-fn containerd_unit(runtime: &RuntimeSettings, hard_limit: u64) -> String {
-    let limits = if runtime.kind.oom_score_adjustable {
-        format!(
-            "LimitNOFILE={DESCRIPTORS}\nLimitNPROC=infinity\nLimitCORE=infinity\nOOMScoreAdjust=-999\n"
-        )
-    } else {
-        // A unit that requests more than the hard limit would not start.
-        format!("LimitNOFILE={}\n", DESCRIPTORS.min(hard_limit))
-    };
-    format!(
-        "# Written by Quorate; changes are overwritten.\n\
-         [Unit]\nDescription=containerd container runtime\nAfter=network.target local-fs.target\n\n\
-         [Service]\nType=notify\nExecStartPre=-/sbin/modprobe overlay\nExecStart=/usr/local/bin/containerd\n\
-         # Containers outlive it, and manage control groups of their own.\n\
-         KillMode=process\nDelegate=yes\nTasksMax=infinity\n\
-         Restart=always\nRestartSec=2\n{limits}\n\
-         [Install]\nWantedBy=multi-user.target\n"
-    )
 }
 
 /// The systemd unit that kubeadm expects from the kubelet's package.
@@ -403,54 +264,14 @@ ExecStart=/usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $
 
 #[cfg(test)]
 mod tests {
-    use quorate_plan::observation::MachineKind;
+    use quorate_plan::observation::Cgroup;
 
     use super::*;
-    use crate::{bundle::tests::write, testing};
-
-    fn runtime(cgroup: Cgroup, oom_score_adjustable: bool) -> RuntimeSettings {
-        RuntimeSettings {
-            pause_image: "quorate.local/pause:3.10.1".into(),
-            kind: MachineKind {
-                cgroup,
-                oom_score_adjustable,
-                swap: false,
-                shared_disk: false,
-            },
-        }
-    }
-
-    #[test]
-    fn settings_follow_the_machine() {
-        let nested = runtime(Cgroup::V1, false);
-        let config = containerd_config(&nested);
-        assert!(config.contains("SystemdCgroup = false"), "{config}");
-        assert!(config.contains("restrict_oom_score_adj = true"), "{config}");
-        assert!(containerd_unit(&nested, 20000).contains("LimitNOFILE=20000\n"));
-        let real = runtime(Cgroup::V2, true);
-        let config = containerd_config(&real);
-        assert!(config.contains("SystemdCgroup = true"), "{config}");
-        assert!(!config.contains("restrict"), "{config}");
-        assert!(config.contains("sandbox = \"quorate.local/pause:3.10.1\""));
-        assert!(containerd_unit(&real, 20000).contains("LimitNOFILE=1048576\n"));
-    }
-
-    #[test]
-    fn hard_limits() {
-        let limits = "Limit                     Soft Limit           Hard Limit           Units\n\
-                      Max open files            1024                 20000                files\n";
-        let files = |limits| parse_hard_limit(limits, "Max open files");
-        assert_eq!(files(limits), Some(20000));
-        assert_eq!(files("Max open files 1 unlimited files\n"), None);
-        let drop_in = nested_drop_in(limits);
-        for line in [
-            "OOMScoreAdjust=",
-            "LimitNOFILE=20000",
-            "LimitNPROC=infinity",
-        ] {
-            assert!(drop_in.lines().any(|one| one == line), "{drop_in}");
-        }
-    }
+    use crate::{
+        bundle::tests::write,
+        containerd::{packaged_config, tests::runtime},
+        testing,
+    };
 
     #[test]
     fn beside_packages_lies_what_they_lack() {

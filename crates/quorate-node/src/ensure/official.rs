@@ -16,16 +16,16 @@ use quorate_plan::{
 
 use super::{
     TOOL_WITHIN, Work,
-    components::{
-        CONTAINERD_CONFIG, CONTAINERD_DROP_IN, REGISTRIES, containerd_config, lower_limits, note,
-        packaged_config,
-    },
     packages::{self, Format},
 };
 use crate::{
+    containerd::{
+        CONTAINERD_CONFIG, CONTAINERD_DROP_IN, REGISTRIES, containerd_config, lower_limits,
+        packaged_config,
+    },
     durable::{self, FileError},
     error::ActionError,
-    facts::{Installed, containerd_version},
+    facts::{Installed, InstalledFile, containerd_version},
     paths::Paths,
 };
 
@@ -61,7 +61,7 @@ pub(super) async fn install(
     own.extend(rpms.keys().map(|name| Path::new("/usr/bin").join(name)));
     let mut files = BTreeMap::new();
     for path in own {
-        note(paths, &mut files, path);
+        InstalledFile::note(paths, &mut files, path);
     }
     Ok(Installed {
         bundle: state.bundle.clone(),

@@ -26,7 +26,6 @@ mod metrics;
 mod node_images;
 mod objects;
 mod outdated;
-mod overload;
 mod pki;
 mod plain_http;
 mod ports;
@@ -58,6 +57,7 @@ use crate::{
     durable::{self, FileError},
     fence::Fences,
     hosts_file, old_address,
+    overload::{self, PATIENCE, patience},
     paths::Paths,
     shared_address, shown,
 };
@@ -93,18 +93,10 @@ pub(crate) use runtime::{
 };
 pub(crate) use session_cache::SessionCache;
 
-/// Time limit for a response from another process. Normal responses take milliseconds.
-const PATIENCE: Duration = Duration::from_secs(2);
-
 /// Time limit for files. Reading them takes milliseconds, but has to wait under heavy load.
 const FILES_WITHIN: Duration = Duration::from_secs(5);
 /// Time limit for a list from the API. Lists grow with the cluster.
 pub(crate) const LISTS_WITHIN: Duration = Duration::from_secs(6);
-
-/// [`PATIENCE`], or more in an observation of an overloaded control plane.
-pub(crate) fn patience() -> Duration {
-    PATIENCE + overload::extra()
-}
 
 /// [`LISTS_WITHIN`], or more in an observation of an overloaded control plane.
 fn lists_within() -> Duration {

@@ -90,6 +90,13 @@ impl InstalledFile {
             link: fs::read_link(path).ok(),
         })
     }
+
+    /// Adds a file of the host to `files`, if it exists.
+    pub(crate) fn note(paths: &Paths, files: &mut BTreeMap<PathBuf, Self>, at: PathBuf) {
+        if let Some(file) = Self::of(&paths.at(&at)) {
+            files.insert(at, file);
+        }
+    }
 }
 
 impl Installed {

@@ -12,7 +12,8 @@ use std::{
 
 use quorate_plan::{MemberId, Missing, Seen};
 
-use super::{overload::Overload, stored::AddressSearch};
+use super::stored::AddressSearch;
+use crate::overload::Overload;
 
 /// A follower is inactive if the leader has received nothing from it for this long. That is fifty heartbeats, and five times etcd's election timeout.
 const SILENT_MAX: Duration = Duration::from_secs(5);

@@ -6,8 +6,8 @@ use quorate_plan::spec::Proxy;
 use serde::Deserialize;
 
 use crate::{
+    containerd::{CONTAINERD_CONFIG, REGISTRIES},
     durable::{self, FileError},
-    ensure::components::{CONTAINERD_CONFIG, REGISTRIES},
     facts::environment,
     paths::Paths,
 };

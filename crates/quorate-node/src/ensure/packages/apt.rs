@@ -4,8 +4,8 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use super::{
     Format,
-    manager::{INSTALL_WITHIN, LISTS_WITHIN, Manager, Purpose},
     repository::Repository,
+    runner::{INSTALL_WITHIN, LISTS_WITHIN, Purpose, Runner},
 };
 use crate::{command::Command, durable, ensure::TOOL_WITHIN, error::ActionError, paths::Paths};
 
@@ -64,11 +64,11 @@ pub(super) fn is_not_configured(paths: &Paths, repository: &Repository) -> Resul
 }
 
 pub(super) async fn fetch_key(
-    manager: &Manager<'_>,
+    runner: &Runner<'_>,
     repository: &Repository,
     url: &str,
 ) -> Result<String, ActionError> {
-    let paths = manager.work.paths;
+    let paths = runner.work.paths;
     // apt's unprivileged user may write there.
     let folder = paths.at("/var/lib/apt/lists/partial");
     // Machine images often come without it.
@@ -78,7 +78,7 @@ pub(super) async fn fetch_key(
     let fetch = apt(&paths.at(HELPER).to_string_lossy(), LISTS_WITHIN)
         .args(["download-file", url])
         .arg(&file);
-    let end = manager.attempt(fetch).await?;
+    let end = runner.attempt(fetch).await?;
     let key = durable::read_text(&file)?.unwrap_or_default();
     durable::remove(&file)?;
     let seen = match end {
@@ -98,13 +98,13 @@ pub(super) async fn fetch_key(
 
 /// First configures packages that an earlier attempt had unpacked before a power loss: apt does nothing before that. If another package manager is
 /// still running, the state looks the same, and that one has to finish.
-pub(super) async fn finish_what_was_begun(manager: &Manager<'_>) -> Result<(), ActionError> {
+pub(super) async fn finish_what_was_begun(runner: &Runner<'_>) -> Result<(), ActionError> {
     let audit = Command::new("dpkg", TOOL_WITHIN).arg("--audit");
-    if manager.run(audit).await?.trim().is_empty() {
+    if runner.run(audit).await?.trim().is_empty() {
         return Ok(());
     }
     let rest = Command::new("dpkg", INSTALL_WITHIN).args(KEEP);
-    manager.run(rest.args(["--configure", "-a"])).await?;
+    runner.run(rest.args(["--configure", "-a"])).await?;
     Ok(())
 }
 
@@ -148,11 +148,11 @@ pub(super) fn install(purpose: Purpose, wanted: &[String]) -> Command {
 
 /// The packages that apt would remove to install this one.
 pub(super) async fn removed_for(
-    manager: &Manager<'_>,
+    runner: &Runner<'_>,
     package: &str,
 ) -> Result<Vec<String>, ActionError> {
     let simulate = Command::new("apt-get", TOOL_WITHIN).args(["--simulate", "install", package]);
-    let text = manager.run(simulate).await?;
+    let text = runner.run(simulate).await?;
     let removals = text.lines().filter_map(|line| line.strip_prefix("Remv "));
     let names = removals.filter_map(|rest| rest.split(' ').next());
     Ok(names.map(str::to_owned).collect())

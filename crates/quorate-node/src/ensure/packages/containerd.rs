@@ -92,7 +92,7 @@ async fn of_the_vendor(manager: &Manager<'_>, vendor: &Repository) -> Result<Str
 async fn displaces_nothing(manager: &Manager<'_>, package: &str) -> Result<(), ActionError> {
     let paths = manager.work.paths;
     if manager.format == Format::Deb {
-        let mut removed = apt::removed_for(manager, package).await?;
+        let mut removed = apt::removed_for(&manager.runner, package).await?;
         removed.retain(|name| name != "runc");
         if !removed.is_empty() {
             return Err(ActionError::unexpected(

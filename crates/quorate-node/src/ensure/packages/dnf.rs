@@ -6,8 +6,8 @@ use quorate_plan::{observation::Package, spec::Packages};
 
 use super::{
     CNI, Format,
-    manager::{INSTALL_WITHIN, LISTS_WITHIN, Manager, Purpose, versions},
     repository::{COMPARE, KUBERNETES, Key, Repository},
+    runner::{INSTALL_WITHIN, LISTS_WITHIN, Purpose, Runner, versions},
 };
 use crate::{
     command::{Command, CommandError},
@@ -42,12 +42,12 @@ pub(super) fn source(repository: &Repository) -> String {
 
 /// A package that an interrupted upgrade has left in two versions shows both.
 pub(super) async fn installed(
-    manager: &Manager<'_>,
+    runner: &Runner<'_>,
     names: &[&str],
 ) -> Result<BTreeMap<String, Package>, ActionError> {
     // With `--all`, a missing package is no error.
     let query = Command::new("rpm", TOOL_WITHIN).args(["--query", "--all"]);
-    let found = versions(&manager.run(query.args(LINES).args(names)).await?);
+    let found = versions(&runner.run(query.args(LINES).args(names)).await?);
     let package = |(name, versions): (String, Vec<String>)| {
         let version = match versions.as_slice() {
             [one] => one.clone(),
@@ -82,13 +82,13 @@ pub(super) fn list(only: Option<&Repository>) -> Command {
 }
 
 pub(super) async fn install(
-    manager: &Manager<'_>,
+    runner: &Runner<'_>,
     purpose: Purpose,
     wanted: &[String],
 ) -> Result<(), ActionError> {
     let there = match purpose {
         Purpose::Install => BTreeMap::new(),
-        Purpose::Download | Purpose::Upgrade => installed(manager, &Packages::NAMES).await?,
+        Purpose::Download | Purpose::Upgrade => installed(runner, &Packages::NAMES).await?,
     };
     let is_there = |wanted: &&String| {
         let exact = wanted.split_once('=');
@@ -103,7 +103,7 @@ pub(super) async fn install(
             .args((purpose == Purpose::Download).then_some("--downloadonly"))
             .arg(verb)
             .args(packages.iter().map(|package| package.replace('=', "-")));
-        match manager.attempt(command).await? {
+        match runner.attempt(command).await? {
             Ok(_) => {}
             // dnf checks the signature of each package, after its download.
             Err(CommandError::Ended { said, .. }) if said.contains("GPG check FAILED") => {

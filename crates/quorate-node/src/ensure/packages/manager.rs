@@ -1,86 +1,21 @@
-//! What apt and dnf have in common. Start at [`Manager`].
+//! Hides whether apt or dnf installs packages. Start at [`Manager`].
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use quorate_plan::{
-    observation::Package,
-    spec::{Packages, Proxy},
-};
+use quorate_plan::{observation::Package, spec::Packages};
 
 use super::{
-    apt, dnf,
-    lock::run_alone,
+    Format, apt, dnf,
     repository::{Key, Repository},
+    runner::{Purpose, Runner, versions},
 };
-use crate::{
-    command::{Command, CommandError, installed},
-    durable,
-    ensure::Work,
-    error::ActionError,
-    facts,
-    paths::Paths,
-};
-
-/// Time limit for the download of package lists.
-pub(super) const LISTS_WITHIN: Duration = Duration::from_secs(120);
-
-/// Time limit for the installation: a hundred megabytes over a slow connection.
-pub(super) const INSTALL_WITHIN: Duration = Duration::from_secs(400);
-
-/// The kind of packages that a system uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ensure) enum Format {
-    Deb,
-    Rpm,
-}
-
-impl Format {
-    /// `None`: the host has neither apt nor dnf. Each family has the other one's package manager as an optional package.
-    pub(in crate::ensure) fn of(paths: &Paths) -> Option<Self> {
-        if installed(paths, "apt-get") && !paths.at("/etc/redhat-release").exists() {
-            return Some(Self::Deb);
-        }
-        installed(paths, "dnf").then_some(Self::Rpm)
-    }
-
-    /// The folder in which repositories are configured.
-    pub(super) fn sources(self) -> &'static str {
-        match self {
-            Self::Deb => "/etc/apt/sources.list.d",
-            Self::Rpm => "/etc/yum.repos.d",
-        }
-    }
-
-    pub(super) fn source_file(self, id: &str) -> String {
-        match self {
-            Self::Deb => format!("{}/{id}.list", self.sources()),
-            Self::Rpm => format!("{}/{id}.repo", self.sources()),
-        }
-    }
-
-    pub(super) fn key_file(self, id: &str) -> String {
-        match self {
-            Self::Deb => format!("/etc/apt/keyrings/{id}.asc"),
-            Self::Rpm => format!("/etc/pki/rpm-gpg/{id}.asc"),
-        }
-    }
-}
-
-/// Why packages are requested.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Install,
-    /// They are fetched for [`Self::Upgrade`], and not installed.
-    Download,
-    /// They replace held ones. After a rollback the new version is listed although the previous kubelet is in place, so it is installed again.
-    Upgrade,
-}
+use crate::{command::CommandError, durable, ensure::Work, error::ActionError, facts};
 
 /// The package manager of this host.
 pub(super) struct Manager<'a> {
     pub(super) work: &'a Work<'a>,
     pub(super) format: Format,
-    proxy: Option<&'a Proxy>,
+    pub(super) runner: Runner<'a>,
 }
 
 impl<'a> Manager<'a> {
@@ -99,39 +34,14 @@ impl<'a> Manager<'a> {
         Ok(Self {
             work,
             format,
-            proxy,
+            runner: Runner { work, proxy },
         })
-    }
-
-    /// Runs a command when no other package manager is running. Only such commands get the proxy. The inner error is that of the command itself.
-    pub(super) async fn attempt(
-        &self,
-        mut command: Command,
-    ) -> Result<Result<String, CommandError>, ActionError> {
-        // Ubuntu's needrestart would restart containerd without a permit.
-        command = command
-            .env("DEBIAN_FRONTEND", "noninteractive")
-            .env("NEEDRESTART_SUSPEND", "1");
-        if let Some(proxy) = self.proxy {
-            command = command
-                .env("http_proxy", &proxy.url)
-                .env("https_proxy", &proxy.url)
-                .env("no_proxy", proxy.exceptions());
-        }
-        // Boxed, because many futures contain this one.
-        let end = Box::pin(run_alone(self.work, &command)).await?;
-        Ok(end.and_then(|output| output.text()))
-    }
-
-    /// Like [`Self::attempt`], for a command that must succeed.
-    pub(super) async fn run(&self, command: Command) -> Result<String, ActionError> {
-        Ok(self.attempt(command).await??)
     }
 
     /// Completes an installation that a power loss has interrupted. rpm lists no package before it is complete, so dnf just installs it again.
     pub(super) async fn finish_what_was_begun(&self) -> Result<(), ActionError> {
         match self.format {
-            Format::Deb => apt::finish_what_was_begun(self).await,
+            Format::Deb => apt::finish_what_was_begun(&self.runner).await,
             Format::Rpm => Ok(()),
         }
     }
@@ -143,7 +53,7 @@ impl<'a> Manager<'a> {
     ) -> Result<BTreeMap<String, Package>, ActionError> {
         match self.format {
             Format::Deb => Ok(facts::packages(self.work.paths, names)?),
-            Format::Rpm => dnf::installed(self, names).await,
+            Format::Rpm => dnf::installed(&self.runner, names).await,
         }
     }
 
@@ -162,7 +72,7 @@ impl<'a> Manager<'a> {
             Format::Deb => apt::refresh(repository),
             Format::Rpm => dnf::refresh(repository),
         };
-        match self.attempt(refresh).await? {
+        match self.runner.attempt(refresh).await? {
             Ok(_) => Ok(()),
             Err(CommandError::Ended { said, .. }) => Err(repository.unusable(&said)),
             Err(late @ CommandError::Late { .. }) => Err(repository.unusable(&late.to_string())),
@@ -190,7 +100,7 @@ impl<'a> Manager<'a> {
                 ));
             }
             (Key::Published(url), Format::Deb) if renews || !key_file.exists() => {
-                Some(apt::fetch_key(self, repository, url).await?)
+                Some(apt::fetch_key(&self.runner, repository, url).await?)
             }
             // dnf fetches the key itself.
             (Key::Published(_), _) => None,
@@ -214,7 +124,7 @@ impl<'a> Manager<'a> {
             Format::Deb => apt::refresh_all(),
             Format::Rpm => dnf::refresh_all(),
         };
-        self.run(refresh).await.map(drop)
+        self.runner.run(refresh).await.map(drop)
     }
 
     /// Renews the lists of a new host, which are empty or old. dnf does that by itself.
@@ -237,7 +147,7 @@ impl<'a> Manager<'a> {
             Format::Deb => apt::list(only),
             Format::Rpm => dnf::list(only),
         };
-        Ok(versions(&self.run(list.args(names)).await?))
+        Ok(versions(&self.runner.run(list.args(names)).await?))
     }
 
     /// Installs or downloads packages, given as `NAME` or `NAME=VERSION`.
@@ -251,31 +161,20 @@ impl<'a> Manager<'a> {
             self.work.progress.say(line);
         }
         match self.format {
-            Format::Deb => self.run(apt::install(purpose, wanted)).await.map(drop),
-            Format::Rpm => dnf::install(self, purpose, wanted).await,
+            Format::Deb => self
+                .runner
+                .run(apt::install(purpose, wanted))
+                .await
+                .map(drop),
+            Format::Rpm => dnf::install(&self.runner, purpose, wanted).await,
         }
     }
 
     /// Excludes packages from the system's upgrades. For dnf, the configuration of their repository does that.
     pub(super) async fn hold(&self, names: &[&str]) -> Result<(), ActionError> {
         match self.format {
-            Format::Deb => self.run(apt::hold(names)).await.map(drop),
+            Format::Deb => self.runner.run(apt::hold(names)).await.map(drop),
             Format::Rpm => Ok(()),
         }
     }
-}
-
-/// Parses lines that begin with `NAME | VERSION`, as those of `apt-cache madison` do. That also lists source packages.
-pub(super) fn versions(text: &str) -> BTreeMap<String, Vec<String>> {
-    let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for line in text.lines().filter(|line| !line.ends_with(" Sources")) {
-        let mut parts = line.split('|').map(str::trim);
-        if let (Some(name), Some(version)) = (parts.next(), parts.next()) {
-            found
-                .entry(name.to_owned())
-                .or_default()
-                .push(version.to_owned());
-        }
-    }
-    found
 }

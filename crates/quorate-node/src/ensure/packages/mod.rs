@@ -6,19 +6,18 @@
 mod apt;
 mod containerd;
 mod dnf;
+mod format;
 mod lock;
 mod manager;
 mod repository;
+mod runner;
 
 use std::{collections::BTreeMap, path::Path};
 
 use quorate_plan::spec::Packages;
 
-pub(super) use self::manager::Format;
-use self::{
-    manager::{Manager, Purpose},
-    repository::Repository,
-};
+pub(super) use self::format::Format;
+use self::{manager::Manager, repository::Repository, runner::Purpose};
 use super::{TOOL_WITHIN, Work};
 use crate::{
     command::{Command, installed},

@@ -9,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::PATIENCE;
+/// Time limit for a response from another process. Normal responses take milliseconds.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What is added to a time limit. With it, an observation still ends before the operator's machine gives up on the host.
 const EXTENSION: Duration = Duration::from_secs(4);
@@ -22,17 +23,22 @@ tokio::task_local! {
 }
 
 /// What the current observation adds to its time limits. Zero outside of one.
-pub(super) fn extra() -> Duration {
+pub(crate) fn extra() -> Duration {
     EXTRA.try_with(|extra| *extra).unwrap_or_default()
+}
+
+/// [`PATIENCE`], or more in an observation of an overloaded control plane.
+pub(crate) fn patience() -> Duration {
+    PATIENCE + extra()
 }
 
 /// When this host's control plane was last found to be slow.
 #[derive(Debug, Default)]
-pub(super) struct Overload(Mutex<Option<Instant>>);
+pub(crate) struct Overload(Mutex<Option<Instant>>);
 
 impl Overload {
     /// Runs `look` with the time limits that apply now.
-    pub(super) fn scope<F: Future>(
+    pub(crate) fn scope<F: Future>(
         &self,
         now: Instant,
         look: F,
@@ -44,7 +50,7 @@ impl Overload {
     }
 
     /// Records how long etcd and the API server took. `has_leader` is `None` if no etcd member responded.
-    pub(super) fn note(&self, took: Duration, has_leader: Option<bool>, now: Instant) {
+    pub(crate) fn note(&self, took: Duration, has_leader: Option<bool>, now: Instant) {
         let mut slow_at = self.0.lock().expect("the mutex is not poisoned");
         match has_leader {
             Some(true) if took >= PATIENCE => *slow_at = Some(now),
@@ -57,7 +63,6 @@ impl Overload {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::facts::patience;
 
     #[tokio::test]
     async fn only_a_slow_control_plane_with_a_leader_gets_more_time() {
