@@ -348,9 +348,9 @@ async fn files(paths: &Paths, binary: &str) -> Files {
         blocking("components", paths, runtime::components),
         blocking("certificates", paths, pki::look),
         blocking("the kubelet's settings", paths, kubelet::look),
-        blocking("rehearsal", paths, dry_run),
+        blocking("the dry run", paths, dry_run),
         blocking("kubeconfigs", paths, pki::kubeconfigs),
-        blocking("founding", paths, bootstrap),
+        blocking("the bootstrap record", paths, bootstrap),
         blocking("listening ports", paths, ports::look),
     );
     Files {
