@@ -13,8 +13,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::credentials::Credentials;
-
 /// How many of the member's first bytes are read before the connection is used. A SETTINGS frame is shorter.
 const GREETING_BYTES: usize = 256;
 
@@ -58,24 +56,9 @@ pub enum EndpointError {
         /// Which of the two errors it is.
         why: &'static str,
     },
-    /// The PEM cannot be parsed. The message never contains the text of the file.
-    #[error("the {what} is not usable PEM")]
-    Pem {
-        /// Which of the three parts of [`Tls`].
-        what: &'static str,
-        /// The cause.
-        #[source]
-        source: rustls_pki_types::pem::Error,
-    },
-    /// Certificates that rustls refuses, for example a key that does not belong to the certificate.
-    #[error("the {what} is not usable")]
-    Certificate {
-        /// Which part of [`Tls`].
-        what: &'static str,
-        /// The cause.
-        #[source]
-        source: rustls::Error,
-    },
+    /// A part of [`Tls`] cannot be used.
+    #[error(transparent)]
+    Certificate(#[from] quorate_tls::Unusable),
 }
 
 /// Why no connection was established. No byte of a request was sent.
@@ -103,19 +86,15 @@ impl ConnectError {
     /// The TLS error, if TLS was the cause.
     pub fn tls(&self) -> Option<&rustls::Error> {
         match self {
-            ConnectError::Tls(source) => source.get_ref()?.downcast_ref(),
+            ConnectError::Tls(source) => quorate_tls::cause(source),
             ConnectError::Tcp(_) | ConnectError::Silent { .. } => None,
         }
     }
 }
 
 pub(crate) fn tls_config(tls: &Tls) -> Result<rustls::ClientConfig, EndpointError> {
-    let mut config = Credentials::from_pem(&tls.ca_pem, &tls.cert_pem, &tls.key_pem)?
-        .into_client_config(rustls::DEFAULT_VERSIONS)
-        .map_err(|source| EndpointError::Certificate {
-            what: "client certificate with its key",
-            source,
-        })?;
+    let roots = quorate_tls::roots(&tls.ca_pem)?;
+    let mut config = quorate_tls::authenticated_client(roots, &tls.cert_pem, &tls.key_pem)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
 }

@@ -297,10 +297,7 @@ fn transport_error(status: &Status) -> Option<Transport> {
 
 /// The status owns its source and `io::Error` cannot be cloned, so this builds an equivalent error.
 fn copy(err: &ConnectError) -> ConnectError {
-    let io_copy = |e: &io::Error| match (
-        e.raw_os_error(),
-        e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()),
-    ) {
+    let io_copy = |e: &io::Error| match (e.raw_os_error(), quorate_tls::cause(e)) {
         (Some(code), _) => io::Error::from_raw_os_error(code),
         (None, Some(tls)) => io::Error::new(e.kind(), tls.clone()),
         (None, None) => io::Error::new(e.kind(), e.to_string()),

@@ -1,8 +1,8 @@
 //! Checks whether a member responds to a TLS ClientHello. Hosts that have no certificate of the cluster yet can use it. Start at [`answers`].
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use rustls::RootCertStore;
 use rustls_pki_types::ServerName;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
@@ -36,13 +36,8 @@ impl Hello {
 
 /// Returns whether the server sends any TLS message within this time. The server is not verified, and nothing is sent after its response.
 pub async fn answers(address: SocketAddr, hello: Hello, within: Duration) -> bool {
-    let provider = Arc::new(ring::default_provider());
     // Without trusted roots the handshake fails at the server's certificate.
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default protocol versions")
-        .with_root_certificates(RootCertStore::empty())
-        .with_no_client_auth();
+    let mut config = quorate_tls::client(RootCertStore::empty());
     config.alpn_protocols = hello.protocols();
     let asked = async {
         let stream = TcpStream::connect(address).await?;
@@ -53,15 +48,10 @@ pub async fn answers(address: SocketAddr, hello: Hello, within: Duration) -> boo
     };
     match timeout(within, asked).await {
         Ok(Ok(_)) => true,
-        Ok(Err(err)) => is_answer(&err),
+        // A TLS alert or a certificate that is not trusted proves a response.
+        Ok(Err(err)) => quorate_tls::cause(&err).is_some(),
         Err(_) => false,
     }
-}
-
-/// Whether the error proves a response: a TLS alert, or a certificate that is not trusted.
-fn is_answer(err: &io::Error) -> bool {
-    err.get_ref()
-        .is_some_and(|inner| inner.is::<rustls::Error>())
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@
 mod client;
 mod cluster;
 mod connect;
-mod credentials;
 mod error;
 mod hello;
 mod id;
@@ -20,7 +19,6 @@ mod wire;
 pub use client::{Client, Timeouts};
 pub use cluster::Member;
 pub use connect::{ConnectError, EndpointError, Tls};
-pub use credentials::Credentials;
 pub use error::EtcdError;
 pub use hello::{Hello, answers};
 pub use id::{ClusterId, IdParseError, MemberId};

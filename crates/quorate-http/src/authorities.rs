@@ -3,9 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
-
 use crate::HttpError;
 
 /// The CA certificates that a server's certificate is verified with.
@@ -55,35 +52,16 @@ impl Authorities {
             path: path.clone(),
             why,
         };
-        let (pem, strict) = match self {
+        let roots = match self {
             Authorities::File {
                 text: Some(text), ..
-            } => (text.clone().into_bytes(), true),
+            } => quorate_tls::roots(text.as_bytes()),
             Authorities::File { .. } | Authorities::System { .. } => {
                 let pem = std::fs::read(&path).map_err(|err| unusable(err.to_string()))?;
-                (pem, false)
+                quorate_tls::usable_roots(&pem)
             }
         };
-        let mut roots = rustls::RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(&pem) {
-            let certificate = certificate.map_err(|err| unusable(err.to_string()))?;
-            match roots.add(certificate) {
-                Ok(()) => {}
-                Err(err) if strict => return Err(unusable(err.to_string())),
-                // Every system has a few that rustls cannot parse. They are ignored and so not trusted.
-                Err(_) => {}
-            }
-        }
-        if roots.is_empty() {
-            return Err(unusable("it holds no certificate in PEM form".to_owned()));
-        }
-        let config = rustls::ClientConfig::builder_with_provider(Arc::new(
-            rustls::crypto::ring::default_provider(),
-        ))
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default protocol versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+        let config = quorate_tls::client(roots.map_err(|err| unusable(err.why))?);
         Ok(tokio_rustls::TlsConnector::from(Arc::new(config)))
     }
 }

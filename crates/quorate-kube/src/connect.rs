@@ -9,8 +9,8 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use quorate_tls::Unusable;
+use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -230,47 +230,15 @@ impl Target {
 }
 
 fn tls_config(config: &Kubeconfig) -> Result<rustls::ClientConfig, KubeError> {
-    let refused = |what: &str, err: &dyn std::fmt::Display| KubeError::Request {
-        why: format!("the {what} in the kubeconfig is not usable: {err}"),
+    let refused = |Unusable { what, why }| KubeError::Request {
+        why: format!("the {what} in the kubeconfig is not usable: {why}"),
     };
-    let mut roots = rustls::RootCertStore::empty();
-    for cert in CertificateDer::pem_slice_iter(&config.ca_pem) {
-        let cert = cert.map_err(|err| refused("certificate authority", &err))?;
-        roots
-            .add(cert)
-            .map_err(|err| refused("certificate authority", &err))?;
-    }
-    if roots.is_empty() {
-        return Err(refused(
-            "certificate authority",
-            &"there is none, and https needs one",
-        ));
-    }
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(
-        rustls::crypto::ring::default_provider(),
-    ))
-    .with_safe_default_protocol_versions()
-    .expect("ring supports the default protocol versions")
-    .with_root_certificates(roots);
+    let roots = quorate_tls::roots(&config.ca_pem).map_err(refused)?;
     let mut tls = match &config.credentials {
         Credentials::Certificate { cert_pem, key_pem } => {
-            let chain = CertificateDer::pem_slice_iter(cert_pem)
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(|err| refused("client certificate", &err))?;
-            if chain.is_empty() {
-                return Err(refused(
-                    "client certificate",
-                    &"there is no certificate in it",
-                ));
-            }
-            // The parser's error may quote a line of the key.
-            let key = PrivateKeyDer::from_pem_slice(key_pem)
-                .map_err(|_| refused("client key", &"it is no private key in PEM format"))?;
-            builder
-                .with_client_auth_cert(chain, key)
-                .map_err(|err| refused("client certificate with its key", &err))?
+            quorate_tls::authenticated_client(roots, cert_pem, key_pem).map_err(refused)?
         }
-        Credentials::None | Credentials::Token(_) => builder.with_no_client_auth(),
+        Credentials::None | Credentials::Token(_) => quorate_tls::client(roots),
     };
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(tls)

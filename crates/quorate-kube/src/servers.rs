@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+use quorate_tls::certificates;
 use serde_saphyr::{Location, Spanned};
 use zeroize::Zeroizing;
 
@@ -132,14 +131,9 @@ fn edited<'a>(
 
 /// Whether two PEM files have a certificate in common.
 pub fn same_authority(one: &[u8], other: &[u8]) -> bool {
-    let certificates = |pem| -> Vec<CertificateDer<'static>> {
-        CertificateDer::pem_slice_iter(pem)
-            .filter_map(Result::ok)
-            .collect()
-    };
-    let of_one = certificates(one);
+    let of_one: Vec<_> = certificates(one).flatten().collect();
     one.trim_ascii() == other.trim_ascii()
         || certificates(other)
-            .iter()
-            .any(|certificate| of_one.contains(certificate))
+            .flatten()
+            .any(|certificate| of_one.contains(&certificate))
 }

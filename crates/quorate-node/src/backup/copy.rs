@@ -18,9 +18,9 @@ use std::{
 
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
-use quorate_etcd::{ClusterId, Credentials};
+use quorate_etcd::ClusterId;
 use quorate_plan::schedule::BackupSchedule;
-use rustls::{ServerConfig, server::WebPkiClientVerifier, version::TLS13};
+use quorate_tls::Unusable;
 use rustls_pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -70,7 +70,7 @@ pub(super) enum CopyError {
     #[error(transparent)]
     Host(#[from] ActionError),
     #[error("etcd's peer certificate cannot be used")]
-    Certificate(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Certificate(#[source] Unusable),
     #[error("{0}")]
     Rejected(&'static str),
 }
@@ -106,19 +106,8 @@ impl Channel {
             .map_err(CopyError::Certificate)
     }
 
-    fn from_pem(
-        authority: &[u8],
-        certificate: &[u8],
-        key: &[u8],
-    ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
-        let own = Credentials::from_pem(authority, certificate, key)?;
-        let ring = Arc::new(rustls::crypto::ring::default_provider());
-        let clients = WebPkiClientVerifier::builder_with_provider(own.roots.clone(), ring.clone());
-        let server = ServerConfig::builder_with_provider(ring)
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(clients.build()?)
-            .with_single_cert(own.chain.clone(), own.key.clone_key())?;
-        let client = own.into_client_config(&[&TLS13])?;
+    fn from_pem(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Self, Unusable> {
+        let (server, client) = quorate_tls::peer(quorate_tls::roots(authority)?, certificate, key)?;
         Ok(Self {
             acceptor: Arc::new(server).into(),
             connector: Arc::new(client).into(),

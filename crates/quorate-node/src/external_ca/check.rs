@@ -116,7 +116,7 @@ fn intermediates(
     };
     let anchors = [webpki::anchor_from_trusted_cert(trusted).map_err(unverified)?];
     let certificate = EndEntityCert::try_from(der).map_err(unverified)?;
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+    let algorithms = quorate_tls::provider().signature_verification_algorithms;
     let time = UnixTime::since_unix_epoch(Duration::from_secs(now_s));
     let mut chain: Vec<Vec<u8>> = Vec::new();
     for usage in usages {

@@ -8,7 +8,7 @@ use std::{
 use data_encoding::BASE64;
 use quorate_plan::observation::Certificate;
 use rustls::{crypto::ring::sign::any_supported_type, sign::SigningKey};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use rustls_pki_types::CertificateDer;
 use serde::Deserialize;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
@@ -135,18 +135,18 @@ impl Leaf {
         key: &[u8],
     ) -> Result<Self, FileError> {
         let unusable = |why| FileError::senseless(&path, why);
-        if PrivateKeyDer::from_pem_slice(pem).is_ok() {
+        if quorate_tls::private_key(pem).is_some() {
             return Err(unusable(
                 "it also contains a key, which a new certificate would overwrite",
             ));
         }
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem)
-            .map_while(Result::ok)
+        let chain: Vec<_> = quorate_tls::certificates(pem)
+            .map_while(|one| one)
             .collect();
         if chain.is_empty() {
             return Err(unusable("it has no certificate"));
         }
-        let key = PrivateKeyDer::from_pem_slice(key).ok();
+        let key = quorate_tls::private_key(key);
         let key = key.and_then(|key| any_supported_type(&key).ok());
         let public_key = key
             .as_ref()

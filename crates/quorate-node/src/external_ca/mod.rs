@@ -17,7 +17,7 @@ use quorate_plan::{
     certificates::{Question, RENEWABLE, Reply, SERVING, SignedCertificate, stem},
     state::CertificatesInstalled,
 };
-use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+use rustls_pki_types::CertificateDer;
 
 use crate::{clients, durable, error::ActionError, facts, paths::Paths, shown, utc};
 use leaf::Leaf;
@@ -55,8 +55,12 @@ pub(crate) fn reply(paths: &Paths, question: &Question) -> Result<Reply, ActionE
             Some(offered) => decoded(offered).and_then(|chain| {
                 let trusted = durable::read(&paths.kubernetes(ca.certificate));
                 let trusted = trusted.map_err(|error| shown::chain(&error))?;
-                let trusted = CertificateDer::from_pem_slice(&trusted.unwrap_or_default())
-                    .map_err(|_| format!("the host has no CA certificate in {}", ca.certificate))?;
+                let trusted = quorate_tls::certificates(&trusted.unwrap_or_default())
+                    .next()
+                    .flatten()
+                    .ok_or_else(|| {
+                        format!("the host has no CA certificate in {}", ca.certificate)
+                    })?;
                 check::signed(&leaf, &chain, (ca, &trusted), utc::now())
             }),
             None => Err("the signed certificate is missing".to_owned()),
@@ -150,7 +154,7 @@ pub(crate) fn install(
 /// Checked certificates in the form of a [`Question`].
 fn offered(signed: &BTreeMap<String, SignedCertificate>) -> BTreeMap<String, Vec<String>> {
     let chain = |pem: &str| -> Vec<String> {
-        let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok);
+        let chain = quorate_tls::certificates(pem.as_bytes()).map_while(|one| one);
         chain
             .map(|der| data_encoding::BASE64.encode(&der))
             .collect()
