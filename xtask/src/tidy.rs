@@ -1,6 +1,8 @@
 //! Checks rules of this repository: dependencies between crates, lengths of files, forbidden text, and more. Each finding names the file and the
 //! rule. A test runs these checks too.
 
+mod cycles;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -124,6 +126,7 @@ fn findings() -> Result<Vec<String>> {
     names_and_lengths(&files, &mut findings)?;
     words(&files, &mut findings)?;
     runbooks(&mut findings)?;
+    findings.extend(cycles::findings(&files)?);
     findings.extend(promises::findings()?);
     findings.extend(fences::findings(&files)?);
     findings.extend(wording::findings(&files)?);
