@@ -210,24 +210,8 @@ pub(crate) fn rules(rule: &OldAddressRule) -> Option<String> {
 }
 
 fn unit() -> String {
-    format!(
-        "# Written by Quorate; changes are overwritten.\n\
-         [Unit]\n\
-         Description=Who comes by the old address of this cluster's API\n\
-         DefaultDependencies=no\n\
-         After=local-fs.target nftables.service\n\
-         Before=network-pre.target shutdown.target\n\
-         Wants=network-pre.target\n\
-         Conflicts=shutdown.target\n\n\
-         [Service]\n\
-         Type=oneshot\n\
-         RemainAfterExit=yes\n\
-         ExecStart=/usr/bin/env nft -f /var/lib/quorate/{RULES}\n\
-         ExecReload=/usr/bin/env nft -f /var/lib/quorate/{RULES}\n\
-         ExecStop=-/usr/bin/env nft delete table ip {TABLE}\n\n\
-         [Install]\n\
-         WantedBy=multi-user.target\n"
-    )
+    let description = "Who comes by the old address of this cluster's API";
+    packets::unit(description, RULES, TABLE)
 }
 
 #[cfg(test)]

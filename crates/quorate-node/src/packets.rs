@@ -1,5 +1,5 @@
 //! Removes the packet rules of Kubernetes from the kernel: those of kube-proxy, the pod network and the kubelet. They are identified by their names.
-//! All other rules stay. Start at [`clear`].
+//! All other rules stay. Start at [`clear`]. The functions for tables also serve Quorate's own rules.
 
 use serde_json::Value;
 
@@ -196,6 +196,28 @@ fn taken_out_of_nft(json: &str) -> String {
         }
     }
     rules + &flushed + &deleted
+}
+
+/// The systemd unit that loads a table at boot, from the file `rules` in Quorate's state.
+pub(crate) fn unit(description: &str, rules: &str, table: &str) -> String {
+    format!(
+        "# Written by Quorate; changes are overwritten.\n\
+         [Unit]\n\
+         Description={description}\n\
+         DefaultDependencies=no\n\
+         After=local-fs.target nftables.service\n\
+         Before=network-pre.target shutdown.target\n\
+         Wants=network-pre.target\n\
+         Conflicts=shutdown.target\n\n\
+         [Service]\n\
+         Type=oneshot\n\
+         RemainAfterExit=yes\n\
+         ExecStart=/usr/bin/env nft -f /var/lib/quorate/{rules}\n\
+         ExecReload=/usr/bin/env nft -f /var/lib/quorate/{rules}\n\
+         ExecStop=-/usr/bin/env nft delete table ip {table}\n\n\
+         [Install]\n\
+         WantedBy=multi-user.target\n"
+    )
 }
 
 #[cfg(test)]

@@ -206,24 +206,9 @@ fn rules(note: &Note) -> String {
 }
 
 fn rules_unit() -> String {
-    format!(
-        "# Written by Quorate; changes are overwritten.\n\
-         [Unit]\n\
-         Description=What comes for the shared address of this cluster's API goes to the balancer here\n\
-         DefaultDependencies=no\n\
-         After=local-fs.target nftables.service\n\
-         Before=network-pre.target shutdown.target\n\
-         Wants=network-pre.target\n\
-         Conflicts=shutdown.target\n\n\
-         [Service]\n\
-         Type=oneshot\n\
-         RemainAfterExit=yes\n\
-         ExecStart=/usr/bin/env nft -f /var/lib/quorate/{RULES}\n\
-         ExecReload=/usr/bin/env nft -f /var/lib/quorate/{RULES}\n\
-         ExecStop=-/usr/bin/env nft delete table ip {TABLE}\n\n\
-         [Install]\n\
-         WantedBy=multi-user.target\n"
-    )
+    let description =
+        "What comes for the shared address of this cluster's API goes to the balancer here";
+    packets::unit(description, RULES, TABLE)
 }
 
 fn unit() -> String {
