@@ -16,7 +16,7 @@ use quorate_plan::{
 };
 
 use super::{Act, TOOL_WITHIN, Work, official, packages};
-pub(super) use crate::containerd::CONTAINERD_CONFIG;
+use crate::containerd::CONTAINERD_CONFIG;
 use crate::{
     bundle::{BundleFile, Manifest, Role},
     command,

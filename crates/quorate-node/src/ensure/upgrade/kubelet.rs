@@ -29,7 +29,7 @@ const RESTARTS_MAX: u32 = 3;
 const RUNTIME: [&str; 3] = [
     "/usr/local/bin/containerd",
     "/usr/local/bin/containerd-shim-runc-v2",
-    components::CONTAINERD_CONFIG,
+    crate::containerd::CONTAINERD_CONFIG,
 ];
 
 impl Act for state::KubeletUpgraded {
