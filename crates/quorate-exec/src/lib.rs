@@ -23,6 +23,7 @@ pub mod ssh;
 mod stage;
 pub mod stop;
 mod target;
+mod write_hold;
 
 pub use image_supply::check_images;
 pub use journal::{Journal, JournalError, Recorder};

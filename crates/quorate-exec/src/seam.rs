@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_plan::{
-    Claim, Fence, HostState, InfraState, NodeName, Operator, Refusal, Request, Sealed,
+    Claim, Fence, HostState, InfraState, MemberId, NodeName, Operator, Refusal, Request, Sealed,
     SecretTransfer, Seen,
     admit::Recipient,
     certificates::{Question, Reply},
@@ -83,6 +83,17 @@ pub trait Hosts {
     /// # Errors
     /// If the host fails or does not respond.
     async fn certificates(&self, on: &NodeName, question: &Question) -> Result<Reply, HostError>;
+
+    /// Lets a follower's host hold back its API server's writes in the moment in which `leader` hands over etcd's leadership. Returns after that.
+    ///
+    /// # Errors
+    /// If the host refuses, fails or does not respond.
+    async fn hold_writes(
+        &self,
+        on: &NodeName,
+        fence: Fence,
+        leader: MemberId,
+    ) -> Result<(), HostError>;
 
     /// Brings a host into an end state, and uploads missing files of the bundle. `progress` receives a line now and then.
     ///

@@ -407,8 +407,11 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             last_contact.set(Instant::now());
             self.progress(step, &line);
         };
-        let outcome = hosts.ensure(node, request, &mut progress).await?;
-        self.observed.borrow_mut().record(node, outcome.report);
+        let (outcome, ()) = tokio::join!(
+            hosts.ensure(node, request, &mut progress),
+            self.hold_writes(step, what)
+        );
+        self.observed.borrow_mut().record(node, outcome?.report);
         Ok(())
     }
 

@@ -20,7 +20,7 @@ use crate::{
     binary,
     command::Tools,
     durable::{self, FileError},
-    ensure::{Progress, Work, act},
+    ensure::{Progress, Work, act, write_hold},
     error::ActionError,
     external_ca, facts,
     fence::{FenceError, Fences, SessionLock},
@@ -111,6 +111,12 @@ impl Session {
             Call::Certificates(question) => {
                 external_ca::reply(&self.paths, &question).map(Answer::Certificates)
             }
+            Call::HoldWrites { fence, leader } => match self.in_force(fence) {
+                Ok(_) => Box::pin(write_hold::stand_by(&self.paths, leader))
+                    .await
+                    .map(|()| Answer::Done),
+                Err(err) => Err(err),
+            },
             Call::Ensure(request) => Box::pin(self.ensure(*request, progress)).await,
         };
         result.unwrap_or_else(|err| match err {

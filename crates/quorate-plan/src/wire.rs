@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClusterName, NodeName, Observation,
+    ClusterName, MemberId, NodeName, Observation,
     admit::{Recipient, Request, Sealed},
     backup::BackupSummary,
     certificates::{Question, Reply},
@@ -113,6 +113,14 @@ pub enum Call {
     },
     /// Create signing requests, or check signed certificates. Ends with [`Answer::Certificates`] or [`Answer::Failed`].
     Certificates(Question),
+    /// Hold back the writes of this host's API server in the moment in which another host moves etcd's leadership. Ends with [`Answer::Done`],
+    /// [`Answer::Refused`] or [`Answer::Failed`].
+    HoldWrites {
+        /// The operator's fencing token.
+        fence: Fence,
+        /// The member that leads now.
+        leader: MemberId,
+    },
     /// Reach an end state. The host answers with any number of [`Answer::Progress`], then [`Answer::Outcome`], [`Answer::Refused`], [`Answer::Busy`]
     /// or [`Answer::Failed`].
     Ensure(Box<Request>),
@@ -134,6 +142,8 @@ pub enum Answer {
     Sealed(Sealed),
     /// To [`Call::Certificates`].
     Certificates(Reply),
+    /// To [`Call::HoldWrites`].
+    Done,
     /// A line about the progress. The host has escaped it and limited its length, and the receiver does both again before it shows the line.
     Progress(String),
     /// The action succeeded, or was not needed.

@@ -263,6 +263,15 @@ impl Hosts for &Fake {
         }
     }
 
+    async fn hold_writes(
+        &self,
+        _: &NodeName,
+        _: Fence,
+        _: quorate_plan::MemberId,
+    ) -> Result<(), HostError> {
+        Ok(())
+    }
+
     async fn ask_about_images(
         &self,
         on: &NodeName,

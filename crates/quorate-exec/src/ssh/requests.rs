@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::escape;
 use quorate_plan::{
-    Claim, Ensure, Fence, HostState, Missing, NodeName, Request, Sealed, SecretTransfer, Seen,
+    Claim, Ensure, Fence, HostState, MemberId, Missing, NodeName, Request, Sealed, SecretTransfer,
+    Seen,
     admit::Recipient,
     certificates::{Question, Reply},
     observation::{Fencing, HostReport, Look, Receipt},
@@ -148,6 +149,23 @@ impl Hosts for SshHosts {
             },
         )
         .await
+    }
+
+    async fn hold_writes(
+        &self,
+        on: &NodeName,
+        fence: Fence,
+        leader: MemberId,
+    ) -> Result<(), HostError> {
+        let call = Call::HoldWrites { fence, leader };
+        let mut on_answer = |answer| match answer {
+            Answer::Done => Handled::End(Ok(())),
+            Answer::Refused(refusal) => Handled::End(Err(refused(on, refusal))),
+            Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
+            _ => Handled::Strange("the end of a hold"),
+        };
+        self.request(on, Purpose::Act, &call, QUESTION_MAX, &mut on_answer)
+            .await
     }
 
     async fn ensure(

@@ -72,6 +72,7 @@ pub fn serve() {
             Call::Recipient | Call::Ticket => answer(&Answer::Recipient(Recipient("age1x".into()))),
             Call::Seal { to, .. } => answer(&Answer::Sealed(Sealed(format!("to {}", to.0)))),
             Call::Certificates(_) => answer(&Answer::Certificates(Default::default())),
+            Call::HoldWrites { .. } => answer(&Answer::Done),
             Call::Ensure(request) => ensure(&request),
         }
     }

@@ -17,7 +17,13 @@ use quorate_plan::settings::API_SERVER;
 use tokio::{net::TcpStream, time::sleep};
 
 use super::{ANSWER_WITHIN, Work, apiserver, own_api};
-use crate::{clients, command::Command, containers, error::ActionError, shown, utc};
+use crate::{
+    clients,
+    command::{Command, Tools},
+    containers,
+    error::ActionError,
+    shown, utc,
+};
 
 /// The nftables table that holds requests back.
 const TABLE: &str = "inet quorate_api_stop";
@@ -34,9 +40,6 @@ const HOLD_LEAD: Duration = Duration::from_millis(200);
 
 /// The rules expire by themselves after this many seconds, in case this process is killed.
 const RULES_LAST_S: u64 = 3;
-
-/// The same for requests to etcd. Rules expire at a full second, so they last between one and two.
-const ETCD_RULES_LAST_S: u64 = 2;
 
 /// Time for running requests to end. By default an API server also waits for its watches, which never end, and does not show when only they are left.
 const REQUESTS_END_WITHIN: Duration = Duration::from_secs(5);
@@ -131,15 +134,14 @@ pub(super) async fn stop(work: &Work<'_>) -> Result<(), ActionError> {
         terminate();
         sleep(delay).await;
     }
-    let held = nft(work, &hold(address, binds_one_address, utc::now())).await;
+    let held = nft(work.tools, &hold(address, binds_one_address, utc::now())).await;
     if delay.is_zero() {
         terminate();
     }
     match held {
         Ok(()) => {
             sleep(HOLD).await;
-            // The rules expire anyway.
-            let _ = nft(work, &format!("delete table {TABLE}")).await;
+            release(work.tools).await;
         }
         Err(error) => work.progress.say(format!(
             "some requests may get 503, because nft cannot hold them back: {error}"
@@ -178,27 +180,15 @@ pub(super) async fn end(work: &Work<'_>) -> Result<(), ActionError> {
     Ok(())
 }
 
-/// Whether the API server uses only this host's etcd member, at the address that [`hold_etcd_requests`] holds.
-pub(super) fn uses_local_etcd(work: &Work<'_>) -> bool {
-    let host = work.seen.host(work.node).ok();
-    let manifests = host.and_then(|facts| facts.manifests.get().ok());
-    manifests.and_then(|manifests| clients::flag_of(manifests, API_SERVER, "etcd-servers"))
-        == Some(clients::LOCAL_ETCD)
+/// Holds back all requests to [`clients::LOCAL_ETCD`] until [`release`], or until the rule expires. TCP then repeats them.
+pub(super) async fn hold_etcd_requests(tools: &Tools) -> Result<(), String> {
+    nft(tools, &hold_etcd(utc::now())).await
 }
 
-/// Holds back all requests to [`clients::LOCAL_ETCD`] until `action` ends or the rule expires. TCP then repeats them. `action` runs even if they
-/// cannot be held back.
-pub(super) async fn hold_etcd_requests<T>(work: &Work<'_>, action: impl Future<Output = T>) -> T {
-    let held = nft(work, &hold_etcd(utc::now())).await;
-    let result = action.await;
-    match held {
-        // The rule expires anyway.
-        Ok(()) => _ = nft(work, &format!("delete table {TABLE}")).await,
-        Err(error) => work.progress.say(format!(
-            "some writes may have failed, because nft cannot hold them back: {error}"
-        )),
-    }
-    result
+/// Lets requests pass again.
+pub(super) async fn release(tools: &Tools) {
+    // The rules expire anyway.
+    let _ = nft(tools, &format!("delete table {TABLE}")).await;
 }
 
 /// The running container of the static pod. Other clusters' API servers may run as pods on this node.
@@ -213,9 +203,9 @@ async fn accepts(address: SocketAddr) -> bool {
     matches!(connected, Ok(Ok(_)))
 }
 
-async fn nft(work: &Work<'_>, commands: &str) -> Result<(), String> {
+async fn nft(tools: &Tools, commands: &str) -> Result<(), String> {
     let command = Command::new("nft", ANSWER_WITHIN).arg(commands);
-    let ran = work.tools.run(command).await;
+    let ran = tools.run(command).await;
     ran.map(drop).map_err(|error| shown::chain(&error))
 }
 
@@ -233,18 +223,18 @@ fn hold(address: SocketAddr, binds_one_address: bool, now_s: u64) -> String {
         packets += &format!(" {family} saddr != {ip}");
     }
     let rules = ["tcp flags & syn == syn reject with tcp reset", DROP_WRITES];
-    expiring(&packets, &rules, now_s, RULES_LAST_S)
+    expiring(&packets, &rules, now_s)
 }
 
 /// The rule that holds requests to etcd's loopback address back from `now_s` on. It matches no traffic between members.
 fn hold_etcd(now_s: u64) -> String {
     let packets = "ip daddr 127.0.0.1 tcp dport 2379";
-    expiring(packets, &[DROP_WRITES], now_s, ETCD_RULES_LAST_S)
+    expiring(packets, &[DROP_WRITES], now_s)
 }
 
 /// The commands that replace the table's rules by these, for the incoming `packets` and for a limited time.
-fn expiring(packets: &str, rules: &[&str], now_s: u64, last_s: u64) -> String {
-    let (from, until) = (now_s.saturating_sub(1), now_s + last_s);
+fn expiring(packets: &str, rules: &[&str], now_s: u64) -> String {
+    let (from, until) = (now_s.saturating_sub(1), now_s + RULES_LAST_S);
     let mut commands = vec![
         format!("add table {TABLE}"),
         format!("flush table {TABLE}"),
@@ -303,7 +293,7 @@ mod tests {
         let address = clients::LOCAL_ETCD.trim_start_matches("https://");
         let (ip, port) = address.split_once(':').unwrap();
         let wanted = format!(
-            "input ip daddr {ip} tcp dport {port} meta time >= 99 meta time < 102 {DROP_WRITES}"
+            "input ip daddr {ip} tcp dport {port} meta time >= 99 meta time < 103 {DROP_WRITES}"
         );
         assert_eq!(text.matches("add rule").count(), 1, "{text}");
         assert!(text.ends_with(&wanted), "{text}");

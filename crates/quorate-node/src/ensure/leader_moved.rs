@@ -1,15 +1,15 @@
 //! Ensures that another member leads etcd. The leader itself transfers leadership to a listed voter that has caught up: etcd drops writes until the
-//! new leader has the complete log. `docs/design/etcd-rules.md` says which writes a transfer can cost.
+//! new leader has the complete log. So [`write_hold`] holds them back meanwhile.
 
 use std::collections::BTreeSet;
 
-use quorate_etcd::{Client, EtcdError, Member, Status};
+use quorate_etcd::{Client, Member, Status};
 use quorate_plan::{MemberId, NodeName, Permit, kubeadm::Peer, observation::alarm_of, state};
 
 use super::{
-    ANSWER_WITHIN, Act, Attempt, Work, api_server,
+    ANSWER_WITHIN, Act, Attempt, Work,
     members::{agreed, judge},
-    required,
+    required, write_hold,
 };
 use crate::{clients, error::ActionError, shown};
 
@@ -87,37 +87,20 @@ async fn attempt(
         )))
     })?;
     let own = members.iter().find(|there| there.id == status.member_id);
-    match transfer(work, client, own, target).await {
+    let moved = match write_hold::past_the_hold(work.paths, own).await {
+        Some(direct) => {
+            let responding = candidates.iter().filter(|(_, status)| status.is_ok());
+            let followers: Vec<&Member> = responding.map(|(there, _)| *there).collect();
+            let transfer = direct.move_leader(target.id, ANSWER_WITHIN);
+            write_hold::around(work, &direct, status.member_id, &followers, transfer).await
+        }
+        None => client.move_leader(target.id, ANSWER_WITHIN).await,
+    };
+    match moved {
         // Read the status again: it shows the result, even if the response was lost.
         Ok(()) => Err(Attempt::Again(format!("handed over to {}", target.name))),
         Err(err) => Err(judge("moving leadership", err)),
     }
-}
-
-/// Moves the leadership. Requests of this host's API server wait meanwhile, because the leader would reject its writes.
-async fn transfer(
-    work: &Work<'_>,
-    client: &Client,
-    own: Option<&Member>,
-    target: &Member,
-) -> Result<(), EtcdError> {
-    match past_the_hold(work, own).await {
-        Some(direct) => {
-            let moved = direct.move_leader(target.id, ANSWER_WITHIN);
-            api_server::hold_etcd_requests(work, moved).await
-        }
-        None => client.move_leader(target.id, ANSWER_WITHIN).await,
-    }
-}
-
-/// A connected client for this host's member, at another address than the API server uses. `None`: there is none, so nothing can be held back.
-async fn past_the_hold(work: &Work<'_>, own: Option<&Member>) -> Option<Client> {
-    let own = own.filter(|_| api_server::uses_local_etcd(work))?;
-    let is_loopback = |url: &str| url.contains("//127.") || url.contains("//localhost:");
-    let url = own.client_urls.iter().find(|url| !is_loopback(url))?;
-    let client = clients::etcd(work.paths, url).ok()?;
-    let status = client.status(ANSWER_WITHIN).await.ok()?;
-    (status.member_id == own.id).then_some(client)
 }
 
 /// Whether a member is a started voter with one of the listed peer URLs.

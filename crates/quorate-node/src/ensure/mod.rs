@@ -68,6 +68,7 @@ mod voter;
 #[cfg(test)]
 mod with_etcd;
 mod worker;
+pub(crate) mod write_hold;
 
 use std::{
     net::SocketAddr,

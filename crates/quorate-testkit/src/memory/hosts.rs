@@ -358,6 +358,16 @@ impl Hosts for MemoryHosts {
         }
     }
 
+    /// The simulated cluster has no clients.
+    async fn hold_writes(
+        &self,
+        _: &NodeName,
+        _: Fence,
+        _: quorate_plan::MemberId,
+    ) -> Result<(), HostError> {
+        Ok(())
+    }
+
     async fn ask_about_images(
         &self,
         on: &NodeName,

@@ -236,6 +236,15 @@ impl Seam for Gates<'_> {
         unreachable!("a fence is taken before anything is handed over")
     }
 
+    async fn hold_writes(
+        &self,
+        _on: &NodeName,
+        _fence: Fence,
+        _leader: quorate_plan::MemberId,
+    ) -> Result<(), HostError> {
+        unreachable!("a fence is taken before any step")
+    }
+
     async fn ensure(
         &self,
         _on: &NodeName,
