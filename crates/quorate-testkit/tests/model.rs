@@ -7,8 +7,8 @@
 use quorate_testkit::model::{
     Bounds, Decisions, Fault, Procedure, Rules, Search, check,
     procedure::{
-        five_to_three, one_to_three, repair, replace_dead, replace_healthy, replace_in_place,
-        replace_leader, three_to_five,
+        five_to_three, one_to_three, reboot, repair, replace_dead, replace_healthy,
+        replace_in_place, replace_leader, three_to_five, upgrade,
     },
 };
 
@@ -69,6 +69,8 @@ fn wide() -> Vec<Exploration> {
         replace_dead,
         replace_in_place,
         repair,
+        upgrade,
+        reboot,
     ];
     // One operator, who may start a second run after the first one was interrupted, and one fault of any kind.
     let faulty =
@@ -83,6 +85,8 @@ fn wide() -> Vec<Exploration> {
         three_to_five,
         replace_healthy,
         repair,
+        upgrade,
+        reboot,
     ]
     .map(|procedure| two(procedure, &OPERATORS[..1]));
     let asleep = [

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_plan::{Change, Ensure, Goal, HostState, Intent, MemberId, NodeName, state};
 
 use super::{
+    rolling,
     rules::Rules,
     state::{Broken, State},
 };
@@ -52,6 +53,9 @@ pub(super) fn accepted(
         return Some(Broken::Superseded);
     }
     let turn = rules.engine.turn(turn);
+    if rolling::interrupts(&turn.step) {
+        return rolling::accepted(rules, state, op, slot);
+    }
     let Ensure::Host(ensure) = &turn.step.ensure else {
         return None;
     };
@@ -146,6 +150,8 @@ pub(super) struct Effect {
     broken: Option<Broken>,
     /// A backend was added that votes, but is not ready now.
     unready: bool,
+    /// An interruption left etcd without a quorum until the node is back.
+    pauses: bool,
     /// The effect changed the membership.
     changes: bool,
 }
@@ -165,6 +171,9 @@ pub(super) fn effect(rules: &Rules, before: &State, after: &State, slot: usize) 
         effect.broken
     } else if effect.unready && !struck {
         Some(Broken::BackendNotReady)
+    } else if effect.pauses && !struck {
+        // Another member may fail at any moment after the permit.
+        Some(Broken::CostQuorum)
     } else if effect.changes && stale {
         Some(Broken::StalePermit)
     } else {
@@ -178,12 +187,21 @@ fn look_at(rules: &Rules, before: u32, after: u32, task: u32) -> Effect {
         broken: Some(broken),
         ..Effect::default()
     };
-    if engine.has_quorum(before) && !engine.has_quorum(after) {
-        return wrong(Broken::CostQuorum);
-    }
     let turn = engine.turn(engine.task_of(task).turn);
+    let mut effect = Effect {
+        pauses: engine.has_quorum(before) && !engine.has_quorum(after),
+        ..Effect::default()
+    };
+    if effect.pauses {
+        return match rolling::interrupts(&turn.step) {
+            true => effect,
+            false => wrong(Broken::CostQuorum),
+        };
+    }
     let (was, is) = (engine.world(before), engine.world(after));
-    let mut effect = Effect::default();
+    if rolling::interrupts(&turn.step) && rolling::is_skewed(&is) {
+        return wrong(Broken::Skewed);
+    }
     if let Ensure::Host(HostState::Backend(_)) = &turn.step.ensure {
         for (_, backend) in new_backends(&was, &is) {
             if !votes(&was, &backend) {
@@ -313,16 +331,18 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         }
         Goal::Remove { node } => !voters.contains(node),
         Goal::Repair => true,
+        Goal::Reboot { .. } | Goal::Upgrade { .. } => {
+            voters.iter().eq(intent.spec.control_plane.keys())
+                && rolling::is_done(&world, intent, cluster)
+        }
         // Outside the model's bounds: the scripted stories cover them.
         Goal::Convert { .. }
         | Goal::RetireOldAddress { .. }
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
-        | Goal::Reboot { .. }
         | Goal::Defragment { .. }
         | Goal::Tune { .. }
         | Goal::Maintain { .. }
-        | Goal::Upgrade { .. }
         | Goal::ScheduleBackups { .. }
         | Goal::Restore { .. } => voters.iter().eq(intent.spec.control_plane.keys()),
         Goal::Unconvert => voters.len() == 1,

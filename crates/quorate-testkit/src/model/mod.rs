@@ -17,7 +17,8 @@ mod judge;
 mod operator;
 pub mod procedure;
 mod quiet;
-pub mod rules;
+pub mod rolling;
+mod rules;
 pub mod state;
 mod story;
 

@@ -3,6 +3,8 @@
 //! Hosts already exist, so no provider is involved. One load balancer forwards to the control-plane nodes, and hosts that will join are
 //! prepared: the simulation covers the part of a plan before the first change to the cluster.
 
+use std::num::NonZeroUsize;
+
 use quorate_plan::{
     Fence, Goal, Intent, NodeName, Planning, observation::Node, plan, spec::BringUp,
 };
@@ -10,7 +12,7 @@ use quorate_plan::{
 use super::Procedure;
 use crate::{
     World,
-    fixture::{Cluster, node},
+    fixture::{Cluster, bundle, node},
     render,
     walk::{take, turns},
 };
@@ -243,6 +245,45 @@ pub fn degraded() -> Procedure {
     }
 }
 
+/// Three control-plane nodes go to the next minor version, and get the mixed version proxy first.
+pub fn upgrade() -> Procedure {
+    let mut intent = given(3).intent();
+    (intent.spec.kubernetes, intent.bundle) = ("1.36.8".into(), bundle("1.36.8"));
+    let mut world = World::new(&intent.spec);
+    grow(&mut world, &intent);
+    release(&mut world, Fence(1));
+    (intent.spec.kubernetes, intent.bundle) = ("1.37.3".into(), bundle("1.37.3"));
+    intent.bundle.id = "fedcba9876543210".into();
+    intent.goal = Goal::Upgrade {
+        pause_after: None,
+        parallel: NonZeroUsize::MIN,
+    };
+    Procedure {
+        name: "upgrade",
+        world,
+        intents: vec![intent],
+        wants: [vec![0], vec![0]],
+    }
+}
+
+/// Three control-plane nodes reboot one after the other.
+pub fn reboot() -> Procedure {
+    let (mut world, mut intent) = (grown(given(3)), given(3).intent());
+    let nodes = intent.spec.control_plane.keys().cloned().collect();
+    // The canonical form does not count boots, but a boot erases this ID.
+    for node in &nodes {
+        world.machine_mut(node).memory.boot_id = Some("before".into());
+    }
+    let goal = Goal::reboot(&nodes, NonZeroUsize::MIN, &world.observe(&intent));
+    intent.goal = goal.expect("the hosts respond");
+    Procedure {
+        name: "reboot",
+        world,
+        intents: vec![intent],
+        wants: [vec![0], vec![0]],
+    }
+}
+
 /// All procedures except [`degraded`].
 pub fn all() -> Vec<Procedure> {
     vec![
@@ -254,5 +295,7 @@ pub fn all() -> Vec<Procedure> {
         replace_dead(),
         replace_in_place(),
         repair(),
+        upgrade(),
+        reboot(),
     ]
 }

@@ -337,6 +337,10 @@ pub enum Broken {
     StalePermit,
     /// A change began while another one was in flight.
     TwoChanges,
+    /// A control-plane node was interrupted while another one was out of service.
+    TwoInterrupted,
+    /// A kubelet became newer than an API server.
+    Skewed,
     /// A change began while an alarm was raised.
     AlarmIgnored,
     /// The data of a voter was removed.

@@ -17,6 +17,13 @@ pub(super) const BUGS: &[Bug] = &[
         bounds: undisturbed,
     },
     Bug {
+        name: "reboots-with-clients",
+        does: "reboots a node while the balancer still sends to it",
+        decisions: || planner(|intent, seen| edited(intent, seen, |plan| drop_steps(plan, drains))),
+        procedure: procedure::reboot,
+        bounds: undisturbed,
+    },
+    Bug {
         name: "removes-the-leader",
         does: "removes the member that leads, without moving leadership",
         decisions: || {

@@ -38,6 +38,23 @@ pub(super) const BUGS: &[Bug] = &[
         bounds: undisturbed,
     },
     Bug {
+        name: "kubelets-first",
+        does: "upgrades a kubelet before the API servers",
+        decisions: || {
+            planner(|intent, seen| {
+                edited(intent, seen, |plan| {
+                    move_stage(
+                        plan,
+                        |ensure| matches!(ensure, HostState::KubeletUpgraded(_)),
+                        drains,
+                    );
+                })
+            })
+        },
+        procedure: procedure::upgrade,
+        bounds: undisturbed,
+    },
+    Bug {
         name: "drains-too-late",
         does: "ends an apiserver first and drains it afterwards",
         decisions: || {

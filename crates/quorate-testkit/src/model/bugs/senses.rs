@@ -39,6 +39,13 @@ pub(super) const BUGS: &[Bug] = &[
         bounds: || with(Fault::Hide),
     },
     Bug {
+        name: "listed-is-healthy",
+        does: "reboots a node while another is off, because etcd still lists it",
+        decisions: || seeing!(listed_is_healthy),
+        procedure: procedure::reboot,
+        bounds: || with(Fault::PowerCut),
+    },
+    Bug {
         name: "ignores-alarms",
         does: "adds members while etcd raises an alarm",
         decisions: || seeing!(without_alarms),
@@ -187,6 +194,26 @@ fn learners_vote(seen: &mut Observation) {
             member.learner = false;
         }
     });
+}
+
+/// Gives every listed member the report of the leader.
+fn listed_is_healthy(seen: &mut Observation) {
+    let mut leader = None;
+    views(seen, |view| {
+        view.active_peers = Seen::now(view.members.keys().copied().collect());
+        if view.leader == Some(view.member) {
+            leader = Some(view.clone());
+        }
+    });
+    let Some(view) = leader else { return };
+    for (id, member) in &view.members {
+        let own = EtcdView {
+            member: *id,
+            ..view.clone()
+        };
+        let node = crate::fixture::node(&member.name);
+        seen.etcd.insert(node, Seen::now(Some(own)));
+    }
 }
 
 /// Omits voters that did not report themselves.
