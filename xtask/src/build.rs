@@ -151,7 +151,11 @@ pub fn bundle(progress: &mut Progress, quorate: &Path, kubernetes: &str) -> Resu
         .args(["bundle", "build", "--kubernetes", kubernetes, "--sources"])
         .arg(root().join("bundle"))
         .arg("--out")
-        .arg(&out);
+        .arg(&out)
+        .arg("--cache")
+        .arg(target_directory().join("bundle-cache"))
+        // Go's compiler is a sixth faster if it only collects garbage near a limit.
+        .envs([("GOGC", "off"), ("GOMEMLIMIT", "1500MiB")]);
     progress.build_open(
         &format!("Build the components of Kubernetes {kubernetes}"),
         &mut command,

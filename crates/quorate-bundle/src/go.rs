@@ -105,6 +105,8 @@ impl GoBuild<'_> {
     /// The arguments without the output directory. The manifest records them for each program.
     fn arguments(&self) -> Vec<&str> {
         let mut arguments = vec!["build", "-trimpath", "-buildvcs=false"];
+        // The linker drops debug information, so compiling it would only take time.
+        arguments.push("-gcflags=all=-dwarf=false");
         if !self.tags.is_empty() {
             arguments.extend(["-tags", self.tags]);
         }
@@ -407,7 +409,7 @@ mod tests {
         };
         assert_eq!(
             build.describe(),
-            "go build -trimpath -buildvcs=false -tags 'no_a no_b' -ldflags '-s -w'"
+            "go build -trimpath -buildvcs=false -gcflags=all=-dwarf=false -tags 'no_a no_b' -ldflags '-s -w'"
         );
     }
 }
