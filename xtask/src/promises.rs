@@ -16,7 +16,7 @@ const LEVELS: &[&str] = &["unit", "simulated", "real hosts", "not yet"];
 /// # Errors
 /// If the source cannot be read.
 pub fn cases_in_source() -> Result<Vec<String>> {
-    let source = fs::read_to_string(build::root().join("tests/live/src/main.rs"))?;
+    let source = fs::read_to_string(build::root().join("tests/live/src/cases.rs"))?;
     Ok(source
         .lines()
         .filter_map(|line| {

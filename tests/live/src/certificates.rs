@@ -41,9 +41,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     reaches_kubelets(stage, &file, &kubeconfig)
 }
 
-/// Renews the certificates of one node that expire soon. Etcd and API server do not restart.
+/// Renews the certificates of one node that expire within the hour. etcd and API server do not restart.
 pub fn renewed(stage: &mut Stage, file: &str) -> Result<()> {
-    issue(stage, file, "cp-2", "48h")?;
+    issue(stage, file, "cp-2", "50m")?;
     let status = stage.quorate(&["status", "-f", file])?;
     stage.check(
         "`quorate status` reports certificates that expire soon",

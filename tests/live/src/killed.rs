@@ -157,7 +157,7 @@ pub fn run_until(stage: &Stage, verb: &[&str], place: &Place) -> Result<Ended> {
 /// Runs a command repeatedly, until a run completes. Each run is killed when it starts a step at which no run was killed before. Returns these
 /// steps, as host and end state.
 pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(String, String)>> {
-    let mut killed: BTreeSet<(String, String)> = BTreeSet::new();
+    let mut killed: BTreeSet<(String, String, String)> = BTreeSet::new();
     loop {
         let mut met = None;
         let ended = run_until_journal(stage, verb, Duration::ZERO, |journal| {
@@ -166,21 +166,22 @@ pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(Strin
         })?;
         if let Ended::ByItself(code) = ended {
             // A run that was killed while it spread cluster DNS had completed its restore, which is not repeated.
-            let was_complete = killed.iter().any(|(_, state)| state == "dnsSpread");
+            let was_complete = killed.iter().any(|(_, state, _)| state == "dnsSpread");
             let said = fs::read_to_string(stage.directory.join("killed.log"))?;
             stage.check(
                 "the last run ends well",
                 code == Some(0)
                     || (was_complete && said.contains("this backup was restored already")),
             );
-            return Ok(killed);
+            let steps = killed.into_iter().map(|(host, state, _)| (host, state));
+            return Ok(steps.collect());
         }
         killed.extend(met);
     }
 }
 
-/// The host and the end state of each step that a run has started. The journal's last line may be incomplete.
-fn started_steps(journal: &str) -> impl Iterator<Item = (String, String)> {
+/// The host, the end state and the node that it is about, of each step that a run has started. The journal's last line may be incomplete.
+fn started_steps(journal: &str) -> impl Iterator<Item = (String, String, String)> {
     let started = journal
         .lines()
         .filter(|line| line.contains("\"stepStarted\""));
@@ -188,8 +189,9 @@ fn started_steps(journal: &str) -> impl Iterator<Item = (String, String)> {
         let entry: serde_json::Value = serde_json::from_str(line).ok()?;
         let step = &entry["event"]["step"];
         let host = step["on"]["host"].as_str()?;
-        let state = step["ensure"]["host"].as_object()?.keys().next()?;
-        Some((host.to_owned(), state.clone()))
+        let (state, fields) = step["ensure"]["host"].as_object()?.iter().next()?;
+        let about = format!("{}{}", fields["node"], fields["backend"]);
+        Some((host.to_owned(), state.clone(), about))
     })
 }
 

@@ -22,12 +22,12 @@ use crate::{
     stage::{Stage, finish, said},
 };
 
-const NAME: &str = "live-newcomer";
-const NETWORK: &str = "172.31.88.";
-const GATEWAY: [u8; 4] = [172, 31, 88, 1];
-const SHARED: &str = "172.31.88.9";
+pub const NAME: &str = "live-newcomer";
+pub const NETWORK: &str = "172.31.88.";
+pub const GATEWAY: [u8; 4] = [172, 31, 88, 1];
+pub const SHARED: &str = "172.31.88.9";
 const ENDPOINT: &str = "api.live-newcomer.example.org";
-const HOSTS: [(&str, u8); 3] = [("cp-1", 11), ("cp-2", 12), ("cp-3", 13)];
+pub const HOSTS: [(&str, u8); 3] = [("cp-1", 11), ("cp-2", 12), ("cp-3", 13)];
 
 /// A pod that looks up a service. No image has a resolver, so it runs the host's `getent`, with the pod's own network and `resolv.conf`.
 const RESOLVER: &str = "\
@@ -151,7 +151,7 @@ fn install(stage: &mut Stage) -> Result<()> {
 }
 
 /// Runs `quorate init`, and edits what differs at this site: addresses, the SSH key, no DNS, and mirrors instead of the internet.
-fn cluster_file(
+pub fn cluster_file(
     stage: &mut Stage,
     hosts: &Bare,
     repositories: &OfficialRepositories,

@@ -28,6 +28,8 @@ pub struct OfficialRepositories {
     pub components: String,
     /// A shell script that makes the distribution's repository the only one of a host.
     pub distribution: String,
+    /// The folder of Kubernetes' repository, its key, and the folder in which packages are built.
+    kubernetes: (PathBuf, Key, PathBuf),
     _server: FileServer,
 }
 
@@ -68,8 +70,20 @@ impl OfficialRepositories {
             version,
             components: components(stage, &url, &owner, &vendor)?,
             distribution: as_only_source(&format!("{url}/debian/"), &vendor.public()?),
+            kubernetes: (kubernetes, owner, makers),
             _server: server,
         })
+    }
+
+    /// Publishes the packages of a later patch release, and returns their version.
+    pub fn add(&self, bundle: &Path, release: &str) -> Result<String> {
+        let (folder, owner, makers) = &self.kubernetes;
+        let version = format!("{release}-1.1");
+        for package in of_kubernetes(bundle, &version)? {
+            package.build(makers, &folder.join(POOL))?;
+        }
+        publish(folder, owner, "now")?;
+        Ok(version)
     }
 }
 

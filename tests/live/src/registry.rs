@@ -46,7 +46,19 @@ struct Images {
 impl Registry {
     /// Serves all images of the bundle at the given address of this machine.
     pub fn start(stage: &Stage, at: Ipv4Addr) -> Result<Self> {
-        let images = Images::unpack(stage)?;
+        Self::serve(Images::unpack(stage)?, at)
+    }
+
+    /// Like [`Self::start`], and also serves the images of another version's bundle.
+    pub fn start_with(stage: &mut Stage, at: Ipv4Addr, version: &str) -> Result<Self> {
+        let mut images = stage.with_bundle(version, Images::unpack)?;
+        let own = Images::unpack(stage)?;
+        images.tags.extend(own.tags);
+        images.media_types.extend(own.media_types);
+        Self::serve(images, at)
+    }
+
+    fn serve(images: Images, at: Ipv4Addr) -> Result<Self> {
         let listener = TcpListener::bind((at, 0)).context("the hosts' bridge has that address")?;
         let address = listener.local_addr()?;
         let (pulled, ends) = (Pulled::default(), Arc::new(AtomicBool::new(false)));

@@ -124,6 +124,23 @@ impl Stage {
         self.manifest["kubernetes"].as_str().unwrap_or_default()
     }
 
+    /// Calls `work` as if this case had the bundle of another version.
+    pub fn with_bundle<T>(
+        &mut self,
+        version: &str,
+        work: impl FnOnce(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let bundle = self.bundle.with_file_name(version);
+        let manifest = serde_json::from_slice(&fs::read(bundle.join("manifest.json"))?)?;
+        let own = (
+            std::mem::replace(&mut self.bundle, bundle),
+            std::mem::replace(&mut self.manifest, manifest),
+        );
+        let result = work(self);
+        (self.bundle, self.manifest) = own;
+        result
+    }
+
     /// The name and tag of the bundle's image for a role.
     pub fn image(&self, role: &str) -> Result<&str> {
         self.manifest["images"][role]

@@ -262,7 +262,7 @@ fn edit_scheduler(stage: &mut Stage, hosts: &Bare, edit: &str, word: &str) -> Re
 }
 
 /// Runs a command that has to fail with all of these words.
-fn stops(stage: &mut Stage, command: &[&str], words: &[&str]) -> Result<()> {
+pub fn stops(stage: &mut Stage, command: &[&str], words: &[&str]) -> Result<()> {
     let output = stage.quorate(command)?;
     let text = said(&output);
     stage.say(&tail(&text, 14));
@@ -318,6 +318,11 @@ fn upgraded(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
         "nothing of the previous version is held",
         !NODES.iter().any(|node| hosts.holds(node, &left)),
     );
+    is_complete(stage, file)
+}
+
+/// Checks that an upgrade has left nothing to do.
+pub fn is_complete(stage: &mut Stage, file: &str) -> Result<()> {
     for command in ["upgrade", "apply"] {
         let again = stage.succeed(&[command, "--yes", "-f", file])?;
         stage.check(

@@ -1,4 +1,4 @@
-//! An upgrade that takes etcd to its next minor version, with the mixed version proxy. Start at [`run`].
+//! Upgrades that take etcd to its next minor version, with the mixed version proxy: from 1.36 ([`run`]), and from 1.35 ([`two_minors`]).
 
 use std::{fs, time::Duration};
 
@@ -6,15 +6,16 @@ use anyhow::Result;
 
 use crate::{
     bare::Bare,
-    killed::{Ended, Place, run_until},
     load::Load,
     restore,
-    stage::Stage,
-    upgrade::{KUBECTL, name_version},
+    stage::{Stage, said},
+    upgrade::{KUBECTL, name_version, stops},
+    upgrade_patch::{check_version, stage_only},
 };
 
 const NAME: &str = "live-upgrade-etcd";
 const NEW: &str = "1.37.3";
+const BETWEEN: &str = "1.36.8";
 const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 
 /// Only the new version serves it.
@@ -50,14 +51,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     name_version(stage, &file, NEW)?;
     let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", &file];
 
-    // Three hosts that receive and unpack a bundle at once saturate the processors that they share here.
-    let staged = Place::at_lines(&["stepStands", "upgradeStaged"], NODES.len());
-    let ended = run_until(stage, &upgrade, &staged)?;
-    stage.check_eq(
-        "the upgrade is killed once it is staged",
-        &ended,
-        &Ended::Killed,
-    );
+    stage_only(stage, &file, NODES.len())?;
 
     let load = Load::start(&kubeconfig)?;
     let mut parts = vec![("the proxy and the first node", load.now())];
@@ -110,12 +104,36 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.wait("`kubectl logs` works through the new node", WITHIN, |_| {
         hosts.holds("cp-3", &logs)
     });
-    let nodes = hosts.run("cp-1", &format!("{KUBECTL} get nodes --no-headers"))?;
-    let is_upgraded = |line: &&str| line.contains(" Ready ") && line.ends_with(NEW);
+    check_version(stage, &hosts, NODES.len(), NEW)
+}
+
+/// Runs the case `upgrade-two-minors`.
+pub fn two_minors(stage: &mut Stage) -> Result<()> {
+    let file = stage.local_cluster(NAME, "172.31.88.0/24", 3, 0)?;
+    stage.succeed(&["apply", "--yes", "-f", &file])?;
+    let hosts = Bare::open(NAME)?;
+    let create = format!("{KUBECTL} create secret generic kept --from-literal=key=value");
+    hosts.run("cp-1", &create)?;
+    name_version(stage, &file, NEW)?;
+    let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", &file];
+    stops(stage, &upgrade, &["upgrade to 1.36 first"])?;
+
+    let via = stage.bundle.with_file_name(BETWEEN).display().to_string();
+    stage.succeed(&[&upgrade[..], &["--via", &via]].concat())?;
+    check_version(stage, &hosts, NODES.len(), NEW)?;
+    for node in NODES {
+        etcd_is(stage, &hosts, node, "3.7", "3.7");
+    }
+    let read = format!("{KUBECTL} get secret kept -o jsonpath={{.data.key}} | base64 -d");
     stage.check_eq(
-        "all nodes are Ready with the new kubelet",
-        &nodes.lines().filter(is_upgraded).count(),
-        &NODES.len(),
+        "a Secret is kept",
+        &hosts.run("cp-3", &read)?.trim(),
+        &"value",
+    );
+    let again = stage.succeed(&upgrade)?;
+    stage.check(
+        "`upgrade` has nothing to do",
+        said(&again).contains("nothing to do"),
     );
     Ok(())
 }

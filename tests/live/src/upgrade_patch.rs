@@ -68,7 +68,7 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// Creates the cluster, and stages the upgrade: hosts that unpack a bundle at once saturate the processors that they share here.
+    /// Creates the cluster, and stages the upgrade.
     pub fn staged(stage: &mut Stage, name: &str, subnet: &str, workers: u8) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, 3, workers)?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
@@ -79,13 +79,7 @@ impl Patch {
         stage.succeed(&["kubeconfig", "-f", &file, "--out", &out])?;
         name_version(stage, &file, NEW)?;
         let nodes = 3 + usize::from(workers);
-        let staged = Place::at_lines(&["stepStands", "upgradeStaged"], nodes);
-        let ended = run_until(stage, &["upgrade", "--yes", "-f", &file], &staged)?;
-        stage.check_eq(
-            "the upgrade is killed once it is staged",
-            &ended,
-            &Ended::Killed,
-        );
+        stage_only(stage, &file, nodes)?;
         Ok(Self {
             hosts,
             kubeconfig,
@@ -101,24 +95,41 @@ impl Patch {
         Run::last(stage, &self.file, "upgrade")
     }
 
-    /// Checks that all kubelets and API servers run this version.
+    /// See [`check_version`].
     pub fn check_version(&self, stage: &mut Stage, version: &str) -> Result<()> {
-        let nodes = (self.hosts).run("cp-1", &format!("{KUBECTL} get nodes --no-headers"))?;
-        let has_it = |line: &&str| line.contains(" Ready ") && line.ends_with(version);
-        stage.check_eq(
-            &format!("all nodes accept pods, with the kubelet of {version}"),
-            &nodes.lines().filter(has_it).count(),
-            &self.nodes,
-        );
-        let serves = format!(
-            "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes get --raw /version | grep 'v{version}\"'"
-        );
-        for node in ["cp-1", "cp-2", "cp-3"] {
-            let what = format!("the API server of {node} is {version}");
-            stage.check(&what, self.hosts.holds(node, &serves));
-        }
-        Ok(())
+        check_version(stage, &self.hosts, self.nodes, version)
     }
+}
+
+/// Kills an upgrade once it is staged on all nodes: hosts that unpack it at once saturate the processors that they share here.
+pub fn stage_only(stage: &mut Stage, file: &str, nodes: usize) -> Result<()> {
+    let staged = Place::at_lines(&["stepStands", "upgradeStaged"], nodes);
+    let ended = run_until(stage, &["upgrade", "--yes", "-f", file], &staged)?;
+    stage.check_eq(
+        "the upgrade is killed once it is staged",
+        &ended,
+        &Ended::Killed,
+    );
+    Ok(())
+}
+
+/// Checks that `count` kubelets and all API servers run this version.
+pub fn check_version(stage: &mut Stage, hosts: &Bare, count: usize, version: &str) -> Result<()> {
+    let nodes = hosts.run("cp-1", &format!("{KUBECTL} get nodes --no-headers"))?;
+    let has_it = |line: &&str| line.contains(" Ready ") && line.ends_with(version);
+    stage.check_eq(
+        &format!("all nodes accept pods, with the kubelet of {version}"),
+        &nodes.lines().filter(has_it).count(),
+        &count,
+    );
+    let serves = format!(
+        "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes get --raw /version | grep 'v{version}\"'"
+    );
+    for node in ["cp-1", "cp-2", "cp-3"] {
+        let what = format!("the API server of {node} is {version}");
+        stage.check(&what, hosts.holds(node, &serves));
+    }
+    Ok(())
 }
 
 /// The times of a run, from its journal.
@@ -179,10 +190,9 @@ impl Run {
         for ((title, from), (_, to)) in run.stages.iter().zip(run.stages.iter().skip(1)) {
             stage.say(&format!("{:>7} ms  {title}", to.saturating_sub(*from)));
         }
-        lines
-            .retain(|line| line.contains("stopping the API server") || line.contains("nft cannot"));
+        lines.retain(|line| line.contains("stopping the API server") || line.contains(" hold "));
         stage.check_eq(
-            "each API server was stopped once, with its requests held back",
+            "each API server was stopped once, and all requests were held back",
             &lines,
             &vec!["stopping the API server"; 3],
         );
