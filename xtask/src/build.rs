@@ -154,7 +154,7 @@ pub fn bundle(progress: &mut Progress, quorate: &Path, kubernetes: &str) -> Resu
         .arg(&out)
         .arg("--cache")
         .arg(target_directory().join("bundle-cache"))
-        // Go's compiler is a sixth faster if it only collects garbage near a limit.
+        // Go's compiler is faster if it only collects garbage near a limit.
         .envs([("GOGC", "off"), ("GOMEMLIMIT", "1500MiB")]);
     progress.build_open(
         &format!("Build the components of Kubernetes {kubernetes}"),

@@ -463,9 +463,9 @@ pub const CASES: &[Case] = &[
     Case {
         name: "dnf",
         full: true,
-        budget_s: 150,
-        kubernetes: None,
-        about: "official components on a host that behaves like Rocky Linux 9: dnf installs signed packages and holds them, and refuses unsigned and forged ones",
+        budget_s: 400,
+        kubernetes: Some("1.35.4 1.35.12"),
+        about: "official components on a host that behaves like Rocky Linux 9: dnf installs, holds and upgrades signed packages, and refuses unsigned and forged ones",
         run: dnf::run,
     },
     Case {

@@ -1,4 +1,4 @@
-//! Installs official components with dnf, on a Debian host that behaves like Rocky Linux 9: it has that system's release files, Debian's builds of dnf and
+//! Installs and upgrades official components with dnf, on a Debian host that behaves like Rocky Linux 9: it has that system's release files, Debian's builds of dnf and
 //! rpm, and neither apt nor runc. Unsigned and forged packages are refused.
 
 use std::{fs, process::Command};
@@ -15,6 +15,8 @@ use crate::{
     registry::Registry,
     rpm_repository::{RpmRepositories, Signer},
     stage::{Stage, said},
+    upgrade::{is_complete, stops},
+    upgrade_patch::NEW,
 };
 
 const NAME: &str = "live-dnf";
@@ -44,7 +46,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, SUBNET, &[(NODE, 11), ("lb-1", 201)])?;
     like_rocky(stage, &hosts)?;
     let repositories = RpmRepositories::make(stage, GATEWAY.into())?;
-    let registry = Registry::start(stage, GATEWAY.into())?;
+    let registry = Registry::start_with(stage, GATEWAY.into(), NEW)?;
     let file = &cluster_file(stage, &hosts, &repositories, &registry)?;
     pinned(stage, &hosts, file, &[NODE, "lb-1"])?;
     let apply = ["apply", "--yes", "-f", file];
@@ -85,7 +87,25 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "a second apply has nothing to do",
         again.contains("nothing to do"),
     );
-    Ok(())
+
+    let text = fs::read_to_string(file)?;
+    fs::write(file, text.replace(stage.kubernetes(), NEW))?;
+    let (bundle, upgrade) = (
+        stage.bundle.with_file_name(NEW),
+        ["upgrade", "--yes", "-f", file],
+    );
+    repositories.release(&bundle, NEW, false)?;
+    stops(stage, &upgrade, &["upgrade-blocked", "signed by the key"])?;
+    let version = repositories.release(&bundle, NEW, true)?;
+    stage.succeed(&upgrade)?;
+    stage.check_eq(
+        "the kubelet's package is upgraded",
+        &hosts.run(NODE, kubelet)?,
+        &version,
+    );
+    let node = api.kubectl(stage, &["get", "node", NODE, "--no-headers"])?;
+    stage.check("and runs", node.contains(" Ready ") && node.contains(NEW));
+    is_complete(stage, file)
 }
 
 /// The host has no uplink, so this machine's apt downloads what the host lacks for dnf.

@@ -32,6 +32,8 @@ pub struct RpmRepositories {
     /// The keys of the cluster file's group `components` that name these repositories, in flow style.
     pub components: String,
     place: PathBuf,
+    /// The folder of Kubernetes' repository, and its key.
+    kubernetes: (PathBuf, Key),
     server: FileServer,
 }
 
@@ -66,14 +68,26 @@ impl RpmRepositories {
             publish(&place, &root.join(&containerd), &empty, Some(&vendor))?;
         }
 
+        let kubernetes = root.join(kubernetes);
         let server = FileServer::start(root, at)?;
         let url = format!("http://{}", server.address);
         Ok(Self {
             version,
             components: components(stage, &url, &owner, &vendor)?,
             place,
+            kubernetes: (kubernetes, owner),
             server,
         })
+    }
+
+    /// Replaces the owners' packages by those of a later patch release, and returns their version. Unsigned ones have an older revision.
+    pub fn release(&self, bundle: &Path, release: &str, is_signed: bool) -> Result<String> {
+        let (folder, owner) = &self.kubernetes;
+        let version = format!("{release}-150500.{}.1", u8::from(is_signed));
+        let packages = of_kubernetes(bundle, &version)?;
+        fs::remove_dir_all(folder)?;
+        publish(&self.place, folder, &packages, is_signed.then_some(owner))?;
+        Ok(version)
     }
 
     /// Selects what the server delivers from now on.

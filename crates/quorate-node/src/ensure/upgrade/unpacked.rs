@@ -10,7 +10,10 @@ use super::{checks, folder};
 use crate::{
     command::Command,
     durable::{self, FileError},
-    ensure::{TOOL_WITHIN, Work, components, packages},
+    ensure::{
+        TOOL_WITHIN, Work, components,
+        packages::{self, Format},
+    },
     error::ActionError,
     facts::Installed,
     paths::Paths,
@@ -42,49 +45,69 @@ pub(super) async fn ensure(
             "upgrade this cluster with a bundle: `components: { source: bundle }`",
         ));
     }
-    if packages::Format::of(work.paths) != Some(packages::Format::Deb) {
-        return Err(ActionError::unexpected(
-            "Debian packages",
-            "RPM packages",
-            "upgrade this cluster with kubeadm, and then name the new version in the cluster file",
-        ));
-    }
     let own = spec.packages.as_ref().filter(|_| installed.is_some());
     let wanted = packages::download(work, own, &spec.kubernetes).await?;
-    let ask =
-        Command::new("apt-config", TOOL_WITHIN).args(["shell", "A", "Dir::Cache::archives/d"]);
-    let answer = work.tools.run(ask).await?.text()?;
-    let cache = work
-        .paths
-        .at(answer.trim().trim_start_matches("A=").trim_matches('\''));
     durable::private_folder(&root(work.paths))?;
+    let format = Format::of(work.paths).unwrap_or(Format::Deb);
+    let caches = caches(work, format).await?;
     for name in NAMES {
-        let extract = Command::new("dpkg-deb", TOOL_WITHIN)
-            .arg("--extract")
-            .arg(archive(&cache, name, &wanted)?)
-            .arg(root(work.paths));
+        let (file, root) = (archive(&caches, format, name, &wanted)?, root(work.paths));
+        let extract = match format {
+            Format::Deb => Command::new("dpkg-deb", TOOL_WITHIN)
+                .arg("--extract")
+                .arg(file)
+                .arg(root),
+            // A host may have neither cpio nor tar. That root has its own database without keys, and dnf has checked the signature.
+            Format::Rpm => Command::new("rpm", TOOL_WITHIN)
+                .arg("--root")
+                .arg(root)
+                .args(["--install", "--force", "--nodeps", "--nosignature"])
+                .args(["--noscripts", "--notriggers", "--noplugins"])
+                .arg(file),
+        };
         work.tools.run(extract).await?;
     }
     Ok(())
 }
 
-/// The file of a package in apt's cache. `wanted` has the downloaded packages, as `NAME=VERSION`.
-fn archive(cache: &Path, name: &str, wanted: &[String]) -> Result<PathBuf, ActionError> {
+/// The folders in which the package manager keeps its downloads. dnf has one for each repository.
+async fn caches(work: &Work<'_>, format: Format) -> Result<Vec<PathBuf>, ActionError> {
+    if format == Format::Rpm {
+        let top = work.paths.at("/var/cache/dnf");
+        let entries = fs::read_dir(&top).map_err(FileError::new("read", &top))?;
+        let folders = entries.flatten().map(|entry| entry.path().join("packages"));
+        return Ok(folders.collect());
+    }
+    let ask =
+        Command::new("apt-config", TOOL_WITHIN).args(["shell", "A", "Dir::Cache::archives/d"]);
+    let answer = work.tools.run(ask).await?.text()?;
+    let cache = answer.trim().trim_start_matches("A=").trim_matches('\'');
+    Ok(vec![work.paths.at(cache)])
+}
+
+/// The file of a package in one of the caches. `wanted` has the downloaded packages, as `NAME=VERSION`.
+fn archive(
+    caches: &[PathBuf],
+    format: Format,
+    name: &str,
+    wanted: &[String],
+) -> Result<PathBuf, ActionError> {
     let version = wanted
         .iter()
         .find_map(|package| package.strip_prefix(name)?.strip_prefix('='));
-    let files = fs::read_dir(cache).map_err(FileError::new("read", cache))?;
     let found = version.and_then(|version| {
-        let start = format!("{name}_{version}_");
-        files
-            .flatten()
-            .find(|file| file.file_name().to_string_lossy().starts_with(&start))
+        let start = match format {
+            Format::Deb => format!("{name}_{version}_"),
+            Format::Rpm => format!("{name}-{version}.{}.", std::env::consts::ARCH),
+        };
+        let mut files = caches.iter().flat_map(fs::read_dir).flatten().flatten();
+        files.find(|file| file.file_name().to_string_lossy().starts_with(&start))
     });
     found.map(|file| file.path()).ok_or_else(|| {
         ActionError::unexpected(
-            format!("the new package {name} in {}", cache.display()),
+            format!("the new package {name} in the package manager's cache"),
             "it is not there after the download",
-            format!("install {name} from its package, and let apt keep what it downloads"),
+            format!("install {name} from its package, and let apt or dnf keep downloads in its default place"),
         )
     })
 }
@@ -104,9 +127,14 @@ mod tests {
             fs::write(cache.path().join(format!("{file}_amd64.deb")), "").unwrap();
         }
         let wanted = NAMES.map(|name| format!("{name}=1.36.8-1.1"));
-        let found = archive(cache.path(), "kubeadm", &wanted).unwrap();
+        let caches = [cache.path().join("absent"), cache.path().to_owned()];
+        let found = archive(&caches, Format::Deb, "kubeadm", &wanted).unwrap();
         assert!(found.ends_with("kubeadm_1.36.8-1.1_amd64.deb"));
-        let error = archive(cache.path(), "kubelet", &wanted).unwrap_err();
+        let rpm = format!("kubeadm-1.36.8-1.1.{}.rpm", std::env::consts::ARCH);
+        fs::write(cache.path().join(&rpm), "").unwrap();
+        let found = archive(&caches, Format::Rpm, "kubeadm", &wanted).unwrap();
+        assert!(found.ends_with(rpm));
+        let error = archive(&caches, Format::Deb, "kubelet", &wanted).unwrap_err();
         assert!(error.to_string().contains("kubelet"), "{error}");
     }
 }
