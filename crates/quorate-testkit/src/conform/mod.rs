@@ -128,6 +128,8 @@ struct Way<'a> {
     in_flight: Vec<Step>,
     /// Effects of earlier runs that hosts may still be executing.
     in_hand: &'a [Step],
+    /// Steps that this run has seen satisfied. A later step may have undone one, as the end of an upgrade does with its beginning.
+    satisfied: Vec<Step>,
     effects: usize,
     prefixes: usize,
     goal: Goal,
@@ -143,6 +145,7 @@ impl<'a> Way<'a> {
             made,
             in_flight: Vec::new(),
             in_hand,
+            satisfied: Vec::new(),
             effects: 0,
             prefixes: 0,
             goal: Goal::default(),
@@ -373,7 +376,9 @@ impl<'a> Way<'a> {
                 continue;
             }
             match (&other.ensure, &other.on) {
-                (Ensure::Host(HostState::Bundle(_)), Place::Host(node)) => {
+                (Ensure::Host(HostState::Bundle(_)), Place::Host(node))
+                    if self.intent.spec.local() =>
+                {
                     bring_bundle(&mut self.made, self.intent, node);
                 }
                 (Ensure::Host(HostState::Keepalived(_)), Place::Host(node))
@@ -384,9 +389,12 @@ impl<'a> Way<'a> {
                 (Ensure::Host(HostState::LeaderMoved(state::LeaderMoved { member, .. })), _) => {
                     elect_another(&mut self.made, *member);
                 }
-                _ if self.in_hand.contains(other) => {
+                _ if self.in_hand.contains(other) && !self.satisfied.contains(other) => {
                     let mut made = self.made.clone();
                     self.make(&mut made, other);
+                    if let Status::Reached(_) = other.status(&made.observe(self.intent)) {
+                        self.satisfied.push(other.clone());
+                    }
                     self.made = made;
                 }
                 _ => {}
@@ -444,6 +452,7 @@ impl<'a> Way<'a> {
             let mut made = self.made.clone();
             self.make(&mut made, &step);
             self.made = made;
+            self.satisfied.push(step);
         }
         Ok(())
     }
