@@ -1,8 +1,8 @@
 //! Explores every order in which operators, hosts and faults can interfere with each other, completely within bounds. Every effect is safe, and from
 //! every state a run comes to an end once the faults stop.
 //!
-//! `QUORATE_MODEL=whole` selects the wide bounds, which need an optimised build (`cargo test --profile model`). The default is narrow bounds. `cargo
-//! run --profile model -p quorate-testkit --example model -- PROCEDURE …` accepts any others.
+//! `QUORATE_MODEL=whole` selects the wide bounds, which need an optimised build (`cargo test --profile model`), and `full` adds the slowest.
+//! The default is narrow bounds. `cargo run --profile model -p quorate-testkit --example model -- PROCEDURE …` accepts any others.
 
 use quorate_testkit::model::{
     Bounds, Decisions, Fault, Procedure, Rules, Search, check,
@@ -69,8 +69,6 @@ fn wide() -> Vec<Exploration> {
         replace_dead,
         replace_in_place,
         repair,
-        upgrade,
-        reboot,
     ];
     // One operator, who may start a second run after the first one was interrupted, and one fault of any kind.
     let faulty =
@@ -85,8 +83,6 @@ fn wide() -> Vec<Exploration> {
         three_to_five,
         replace_healthy,
         repair,
-        upgrade,
-        reboot,
     ]
     .map(|procedure| two(procedure, &OPERATORS[..1]));
     let asleep = [
@@ -99,10 +95,31 @@ fn wide() -> Vec<Exploration> {
     faulty.into_iter().chain(killed).chain(asleep).collect()
 }
 
+/// Upgrades and reboots have many stages, so a fault of a host takes minutes to explore.
+fn rolling(full: bool) -> Vec<Exploration> {
+    let one = |procedure, faults: &[(Fault, u8)]| {
+        explore(procedure, Bounds::none().runs(2, 0).faults(1, faults))
+    };
+    let mut all = vec![
+        one(upgrade, &OPERATORS),
+        one(reboot, &OPERATORS),
+        explore(reboot, Bounds::none().runs(1, 1).faults(1, &OPERATORS[..1])),
+    ];
+    match full {
+        true => all.extend([one(upgrade, &HOSTS), one(reboot, &HOSTS)]),
+        false => all.push(one(reboot, &HOSTS[..1])),
+    }
+    all
+}
+
 #[test]
 fn every_order_within_the_bounds_is_safe_and_comes_to_an_end() {
-    let whole = std::env::var("QUORATE_MODEL").is_ok_and(|size| size == "whole");
-    let explorations = if whole { wide() } else { narrow() };
+    let size = std::env::var("QUORATE_MODEL").unwrap_or_default();
+    let whole = size == "whole" || size == "full";
+    let explorations = match whole {
+        true => Vec::from_iter(wide().into_iter().chain(rolling(size == "full"))),
+        false => narrow(),
+    };
     let mut unique = 0;
     let mut wrong = Vec::new();
     for Exploration { procedure, bounds } in explorations {

@@ -64,7 +64,10 @@ impl Test<'_> {
             "--no-fail-fast",
         ];
         let environment = [
-            ("QUORATE_MODEL", PathBuf::from("whole")),
+            (
+                "QUORATE_MODEL",
+                PathBuf::from(if self.options.full { "full" } else { "whole" }),
+            ),
             (
                 "QUORATE_SEEDS",
                 PathBuf::from(SEEDS[usize::from(self.options.full)]),

@@ -321,6 +321,10 @@ impl Rules {
             }
             // The operator sends the request again when something has changed, or gives up.
             Answer::Silent | Answer::Refused(RefusalCode::Missing) => return None,
+            // The runner also does that here: after a move of the leadership, the other members' reports name the old leader.
+            Answer::Refused(RefusalCode::WouldLoseQuorum) if super::rolling::interrupts(step) => {
+                return None;
+            }
             Answer::Refused(_) | Answer::Failed => self.end(&mut next, op, false),
         }
         Some(next)

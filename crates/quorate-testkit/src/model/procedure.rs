@@ -68,6 +68,14 @@ fn given(control_plane_nodes: u8) -> Cluster {
     }
 }
 
+/// Three control-plane nodes that are Ready, which needs a pod network.
+fn ready() -> Cluster {
+    Cluster {
+        flannel: true,
+        ..given(3)
+    }
+}
+
 /// A cluster with `cp-4` in place of that control-plane node.
 fn swapped(goes: u8) -> Cluster {
     Cluster {
@@ -247,7 +255,7 @@ pub fn degraded() -> Procedure {
 
 /// Three control-plane nodes go to the next minor version, and get the mixed version proxy first.
 pub fn upgrade() -> Procedure {
-    let mut intent = given(3).intent();
+    let mut intent = ready().intent();
     (intent.spec.kubernetes, intent.bundle) = ("1.36.8".into(), bundle("1.36.8"));
     let mut world = World::new(&intent.spec);
     grow(&mut world, &intent);
@@ -268,7 +276,7 @@ pub fn upgrade() -> Procedure {
 
 /// Three control-plane nodes reboot one after the other.
 pub fn reboot() -> Procedure {
-    let (mut world, mut intent) = (grown(given(3)), given(3).intent());
+    let (mut world, mut intent) = (grown(ready()), ready().intent());
     let nodes = intent.spec.control_plane.keys().cloned().collect();
     // The canonical form does not count boots, but a boot erases this ID.
     for node in &nodes {

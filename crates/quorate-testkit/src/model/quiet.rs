@@ -4,7 +4,7 @@
 //! then starts a new run, which nothing disturbs. This is a single path, which uses the same actions as all others. If it reaches a state
 //! of an earlier path, it reuses the result of that path.
 
-use quorate_plan::refusal::RefusalCode;
+use quorate_plan::{Goal, Intent, refusal::RefusalCode};
 
 use super::{
     engine::{Deed, Judged},
@@ -28,6 +28,12 @@ pub(super) type Ends = Memo<u64, Option<Broken>>;
 impl Rules {
     /// The rule that is broken at the end of the path from here, if there is one.
     pub(super) fn comes_to_an_end(&self, state: &State) -> Option<Broken> {
+        // An upgrade or a reboot stops at a node that does not recover. Only `replace` brings it back.
+        let rolls =
+            |intent: &Intent| matches!(intent.goal, Goal::Upgrade { .. } | Goal::Reboot { .. });
+        if state.lost() && self.engine.intents.iter().any(rolls) {
+            return None;
+        }
         let mut at = self.quieted(state);
         let mut way = Vec::new();
         let end = loop {
