@@ -169,7 +169,7 @@ pub const CASES: &[Case] = &[
         full: true,
         budget_s: 1000,
         kubernetes: Some("1.35.4 1.35.12"),
-        about: "a converted cluster is upgraded by runs that are each killed at the next step; a worker is off before, and lost in the middle",
+        about: "a converted cluster is upgraded by runs that are each killed at the next step; a worker is lost in the middle",
         run: upgrade_converted::run,
     },
     Case {

@@ -28,12 +28,13 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     for host in CONTROL_PLANE {
         stage.succeed(&["local", "power-on", host, "-f", &file])?;
     }
-    let status = stage.quorate(&["status", "-f", &file])?;
-    let why = said(&status);
-    stage.check("no API responds", !status.status.success());
-    stage.check(
-        "`quorate status` names the command that helps",
-        why.contains("quorate certs renew"),
+    stage.wait(
+        "once the hosts have booted, `quorate status` fails and names the command that helps",
+        Duration::from_secs(60),
+        |stage| {
+            let status = stage.quorate(&["status", "-f", &file]);
+            status.is_ok_and(|it| !it.status.success() && said(&it).contains("quorate certs renew"))
+        },
     );
     stage.succeed(&["certs", "renew", "--yes", "-f", &file])?;
     healthy(stage, &file, Duration::from_secs(120))?;

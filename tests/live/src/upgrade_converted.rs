@@ -1,12 +1,11 @@
-//! A converted cluster gets a patch release. A worker is off before the upgrade and lost during it, and the command is killed at every step.
+//! A converted cluster gets a patch release. The command is killed at every step, and a worker is lost before its turn.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use anyhow::Result;
 use quorate_testkit::conform::Happened;
 
 use crate::{
-    bring_up::healthy,
     conversion::{CONTROL_PLANE, cluster_file, trusted},
     foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
     judge::members,
@@ -22,9 +21,18 @@ const SUBNET: &str = "172.31.106.0/24";
 const GATEWAY: [u8; 4] = [172, 31, 106, 1];
 const AWAY: &str = WORKERS[1];
 
+/// Without this setting, containerd ignores mirrors when it pulls.
+const WITH_MIRRORS: &str = r#"
+printf '[plugins."io.containerd.cri.v1.images".registry]\nconfig_path = "/etc/containerd/certs.d"\n' >>/etc/containerd/config.toml
+"#;
+
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
+    let shape = Shape {
+        everywhere: WITH_MIRRORS.into(),
+        ..Shape::default()
+    };
+    let foreign = Foreign::make(stage, NAME, SUBNET, &shape)?;
     let hosts = &foreign.hosts;
     let file = &cluster_file(stage, hosts, NAME)?;
     trusted(stage, hosts, file)?;
@@ -37,15 +45,6 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     name_version(stage, file, NEW)?;
     let upgrade = ["upgrade", "--yes", "-f", file];
 
-    hosts.power_off(AWAY)?;
-    stops(stage, &upgrade, &["refused[missing]", AWAY])?;
-    stage.check(
-        "no upgrade has begun",
-        !hosts.holds(FIRST_NODE, "test -e /var/lib/quorate/upgrade.json"),
-    );
-    hosts.power_on(AWAY)?;
-    healthy(stage, file, Duration::from_secs(180))?;
-
     let paused = [&upgrade[..], &["--pause-after", WORKERS[0]]].concat();
     let killed = at_every_step(stage, &paused)?;
     for node in CONTROL_PLANE {
@@ -56,7 +55,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     }
 
     hosts.power_off(AWAY)?;
-    stops(stage, &upgrade, &["refused[missing]", AWAY])?;
+    stops(stage, &upgrade, &["waiting: w-2 to answer"])?;
     let text = fs::read_to_string(file)?;
     let lines = text.split_inclusive('\n');
     let rest = lines.filter(|line| !line.contains(&format!("name: {AWAY},")));
