@@ -15,7 +15,7 @@ use crate::network_root::NetworkRoot;
 use crate::version::Arch;
 
 /// The version of the build process. Increase it when this program creates different bytes from the same inputs, so that old files are not reused.
-const RECIPE: &str = "1";
+const RECIPE: &str = "2";
 
 /// The subdirectory of a component with replacements for directories in the module's source.
 const INSTEAD: &str = "instead";
