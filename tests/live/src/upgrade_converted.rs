@@ -60,11 +60,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let lines = text.split_inclusive('\n');
     let rest = lines.filter(|line| !line.contains(&format!("name: {AWAY},")));
     fs::write(file, rest.collect::<String>())?;
-    // The model cannot derive a half-upgraded cluster from a plan. So after the loss, it follows neither the removal nor the last run.
     stage.tell(NAME, Happened::ByHand);
     let accept = format!("worker-may-run={AWAY}");
     stage.succeed(&["remove", AWAY, "--accept", &accept, "--yes", "-f", file])?;
-    stage.tell(NAME, Happened::ByHand);
     stage.succeed(&upgrade)?;
 
     check_version(stage, hosts, CONTROL_PLANE.len() + 1, NEW)?;
