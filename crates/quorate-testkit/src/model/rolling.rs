@@ -21,7 +21,7 @@ pub(super) fn interrupts(step: &Step) -> bool {
     )
 }
 
-/// Checks an interruption that a host has accepted: no other control-plane node is out of service. A fault that nobody has observed yet is an excuse.
+/// Checks an interruption that a host has accepted: no other control-plane node is out of service. A fault that is not observed yet does not count.
 pub(super) fn accepted(rules: &Rules, state: &State, op: usize, slot: usize) -> Option<Broken> {
     let (engine, own) = (&rules.engine, &state.operators[op]);
     let nodes = &engine.intents[usize::from(own.intent)].spec.control_plane;
