@@ -32,6 +32,21 @@ pub(crate) async fn of_pod(tools: &Tools, pod: &str) -> Result<BTreeSet<String>,
     list(tools, &["containers", "list", "-q", &filter]).await
 }
 
+/// The containers of pods with that name and another UID, including their sandboxes.
+///
+/// # Errors
+/// If containerd does not respond.
+pub(crate) async fn of_other_pods(
+    tools: &Tools,
+    pod: &str,
+    uid: &str,
+) -> Result<BTreeSet<String>, CommandError> {
+    let filter = format!(
+        "labels.\"io.kubernetes.pod.name\"==\"{pod}\",labels.\"io.kubernetes.pod.uid\"!=\"{uid}\""
+    );
+    list(tools, &["containers", "list", "-q", &filter]).await
+}
+
 /// The containers of a static pod without its sandbox, also those that have exited.
 ///
 /// # Errors

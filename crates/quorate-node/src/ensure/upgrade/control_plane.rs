@@ -157,39 +157,44 @@ async fn switch(
         }
     }
     let wanted = version(&manifests[API_SERVER]);
-    let (api, etcd) = (
-        own_api(work)?,
-        clients::etcd(work.paths, clients::LOCAL_ETCD)?,
-    );
+    let api = own_api(work)?;
     work.wait_for("the control plane", HEALTHY_WITHIN, || async {
         have_ended(work, &replaced).await?;
-        let pods = facts::static_pods(work.paths, work.tools).await;
-        for (name, pod) in pods.get().map_err(|missing| missing.to_string())? {
-            if let StaticPod::Failing { error } | StaticPod::NotStarted { error } = pod {
-                return Err(format!("{name}: {error}"));
-            }
-        }
-        etcd.members(true, ANSWER_WITHIN)
-            .await
-            .map_err(|error| format!("etcd: {}", shown::chain(&error)))?;
-        let readyz = api
-            .readyz(ANSWER_WITHIN)
-            .await
-            .map_err(|error| shown::chain(&error))?;
+        is_healthy(work).await?;
         let served = api
             .get("/version", ANSWER_WITHIN)
             .await
             .map_err(|error| shown::chain(&error))?;
-        match readyz.is_ready() && served["gitVersion"].as_str().and_then(Version::parse) == wanted
-        {
+        match served["gitVersion"].as_str().and_then(Version::parse) == wanted {
             true => Ok(()),
-            false => Err(format!(
-                "the API server is not ready, and reports {}",
-                served["gitVersion"]
-            )),
+            false => Err(format!("the API server reports {}", served["gitVersion"])),
         }
     })
     .await
+}
+
+/// Checks that all static pods run, that etcd reaches a quorum, and that the API server is ready.
+pub(super) async fn is_healthy(work: &Work<'_>) -> Result<(), String> {
+    let pods = facts::static_pods(work.paths, work.tools).await;
+    for (name, pod) in pods.get().map_err(|missing| missing.to_string())? {
+        if let StaticPod::Failing { error } | StaticPod::NotStarted { error } = pod {
+            return Err(format!("{name}: {error}"));
+        }
+    }
+    clients::etcd(work.paths, clients::LOCAL_ETCD)
+        .map_err(|error| shown::chain(&error))?
+        .members(true, ANSWER_WITHIN)
+        .await
+        .map_err(|error| format!("etcd: {}", shown::chain(&error)))?;
+    let readyz = own_api(work)
+        .map_err(|error| shown::chain(&error))?
+        .readyz(ANSWER_WITHIN)
+        .await
+        .map_err(|error| shown::chain(&error))?;
+    match readyz.is_ready() {
+        true => Ok(()),
+        false => Err("the API server is not ready".to_owned()),
+    }
 }
 
 async fn have_ended(work: &Work<'_>, containers: &BTreeSet<String>) -> Result<(), String> {

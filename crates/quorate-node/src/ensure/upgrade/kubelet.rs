@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use quorate_base::releases::OBSOLETE_KUBELET_FLAG;
 use quorate_plan::{Permit, observation::UpgradePart, spec::Packages, state, version::Version};
 
-use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous};
+use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous, static_pods};
 use crate::{
     bundle::{Manifest, Role},
     command::{Command, SEARCH},
@@ -45,6 +45,9 @@ impl Act for state::KubeletUpgraded {
             None if self.votes => required(self, permit).map(|()| None)?,
             None => None,
         };
+        if let Some(target) = Version::parse(&self.version).filter(|_| self.votes) {
+            Box::pin(static_pods::send_clients_away(work, target)).await?;
+        }
         let previous = Previous::keep(work.paths, UpgradePart::Kubelet, &files)?;
         let Err(error) = Box::pin(replace(self, work, &staged, permit)).await else {
             return Ok(previous.settle(true)?);
@@ -131,7 +134,7 @@ fn replace_in_place(paths: &Paths, bundle: &str, kubelet: &Path) -> Result<(), A
     Ok(())
 }
 
-/// Restarts the kubelet, and waits until the node is Ready with an expected version.
+/// Restarts the kubelet, and waits until the node is Ready with an expected version, and its control plane is healthy.
 async fn restart(
     work: &Work<'_>,
     is_expected: impl Fn(Option<Version>) -> bool,
@@ -174,7 +177,11 @@ async fn restart(
             (false, _) => Err(format!("its kubelet last reported {reported}")),
         }
     })
-    .await?
+    .await??;
+    match work.claim.intent.spec.control_plane.contains_key(work.node) {
+        true => Box::pin(static_pods::await_taken_over(work)).await,
+        false => Ok(()),
+    }
 }
 
 /// The word in kubeadm's flags that the upgrade removes, as `kubeadm upgrade` does.

@@ -10,6 +10,7 @@ mod kubelet;
 pub(super) mod merge;
 mod previous;
 mod staged;
+mod static_pods;
 mod unpacked;
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
