@@ -5,6 +5,8 @@ use std::{
     ffi::{OsStr, OsString},
     fs::File,
     io,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
 };
@@ -262,13 +264,25 @@ impl Tools {
         SEARCH.to_owned()
     }
 
+    /// The path of a program, or its name if there is none. To search a `PATH` of its own, the standard library would copy this whole process first.
+    fn find(&self, program: &str) -> PathBuf {
+        let runs = |path: &PathBuf| {
+            let about = path.metadata();
+            about.is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
+        };
+        let search = self.search();
+        let mut paths = search.split(':').map(|one| Path::new(one).join(program));
+        paths.find(runs).unwrap_or_else(|| program.into())
+    }
+
     fn start(&self, command: &Command) -> Result<Running, CommandError> {
         let unstarted = |source| command.unstarted(source);
         let stdin = match &self.lock {
             Some(lock) => Stdio::from(lock.try_clone().map_err(unstarted)?),
             None => Stdio::null(),
         };
-        let child = Process::new(&command.program)
+        let child = Process::new(self.find(&command.program))
+            .arg0(&command.program)
             .args(&command.args)
             .env_clear()
             .env("PATH", self.search())

@@ -16,6 +16,7 @@ mod bundle;
 mod clients;
 mod command;
 mod containerd;
+mod containerd_api;
 mod containers;
 mod durable;
 mod ensure;

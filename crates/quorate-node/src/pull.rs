@@ -3,22 +3,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Write},
-    path::{Path, PathBuf},
-    pin::Pin,
-    task::{Context, Poll},
+    path::Path,
     time::Duration,
 };
 
-use hyper_util::rt::TokioIo;
-use tokio::{net::UnixStream, time::timeout};
-use tonic::{
-    Code, Status,
-    codegen::{Service, http},
-    transport::Endpoint,
-};
+use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use crate::{
     command::Tools,
+    containerd_api,
     facts::{CONTAINERD, list_images},
     paths::Paths,
     shown,
@@ -163,41 +157,10 @@ async fn ask<R: prost::Message + Default + 'static>(
     method: &'static str,
     image: &str,
 ) -> Result<R, Status> {
-    let channel = Endpoint::from_static("http://containerd")
-        .connect_with_connector(Socket(socket.to_owned()))
-        .await
-        .map_err(|error| Status::unavailable(shown::chain(&error)))?;
-    let mut grpc = tonic::client::Grpc::new(channel);
-    grpc.ready()
-        .await
-        .map_err(|error| Status::unavailable(shown::chain(&error)))?;
     let spec = ImageSpec {
         image: image.to_owned(),
     };
-    let request = tonic::Request::new(ImageRequest { image: Some(spec) });
-    let codec = tonic_prost::ProstCodec::<ImageRequest, R>::default();
-    let path = http::uri::PathAndQuery::from_static(method);
-    let response = grpc.unary(request, path, codec).await?;
-    Ok(response.into_inner())
-}
-
-/// Connects to containerd's socket, whatever the requested URI.
-#[derive(Clone)]
-struct Socket(PathBuf);
-
-impl Service<http::Uri> for Socket {
-    type Response = TokioIo<UnixStream>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Uri) -> Self::Future {
-        let path = self.0.clone();
-        Box::pin(async move { Ok(TokioIo::new(UnixStream::connect(path).await?)) })
-    }
+    containerd_api::call(socket, method, ImageRequest { image: Some(spec) }).await
 }
 
 #[cfg(test)]

@@ -27,8 +27,12 @@ const HOLDS_WITHIN: Duration = Duration::from_millis(700);
 /// How long a follower holds requests back if the leadership does not move.
 const MOVE_WITHIN: Duration = Duration::from_millis(1500);
 
-/// TCP repeats a held request after 0.2 s, and then only after 0.6 s. So the whole exchange should end before the first of them.
-const POLL: Duration = Duration::from_millis(4);
+/// TCP repeats a held request after 0.2 s, and then only after 0.6 s. So the whole exchange should end before the first of them. Asking more often
+/// would slow the members down.
+const POLL: Duration = Duration::from_millis(8);
+
+/// How often a follower that stands by checks whether the leadership has moved without a signal.
+const STANDBY_POLL: Duration = Duration::from_millis(100);
 
 /// Runs `transfer` on the leader's host, while this host and the followers that stand by hold requests back. `direct` is from [`past_the_hold`].
 pub(super) async fn around(
@@ -47,7 +51,7 @@ pub(super) async fn around(
     // etcd only responds at its next tick.
     let result = tokio::select! {
         result = transfer => result,
-        () = has_moved(direct, leader) => Ok(()),
+        () = has_moved(direct, leader, POLL) => Ok(()),
     };
     match held {
         Ok(()) => api_server::release(work.tools).await,
@@ -155,7 +159,7 @@ async fn is_signalled(etcd: &Client, own: MemberId, leader: MemberId) -> Result<
     let signal = [leader];
     Ok(tokio::select! {
         found = have_written(etcd, &signal, revision, SIGNAL_WITHIN) => !found.is_empty(),
-        () = has_moved(etcd, leader) => false,
+        () = has_moved(etcd, leader, STANDBY_POLL) => false,
     })
 }
 
@@ -168,18 +172,18 @@ async fn confirm(etcd: &Client, own: MemberId, leader: MemberId) {
     };
     tokio::select! {
         () = written => {}
-        _ = timeout(MOVE_WITHIN, has_moved(etcd, leader)) => {}
+        _ = timeout(MOVE_WITHIN, has_moved(etcd, leader, POLL)) => {}
     }
 }
 
 /// Waits until this member knows another leader.
-async fn has_moved(etcd: &Client, old: MemberId) {
+async fn has_moved(etcd: &Client, old: MemberId, pause: Duration) {
     loop {
         let status = etcd.status(ANSWER_WITHIN).await;
         if status.is_ok_and(|status| status.leader.is_some_and(|leader| leader != old)) {
             return;
         }
-        sleep(POLL).await;
+        sleep(pause).await;
     }
 }
 

@@ -167,11 +167,11 @@ async fn collect(
         restore,
         maintenance,
     ) = tokio::join!(
-        Box::pin(files(paths, binary)),
+        Box::pin(files(paths, binary, session_cache)),
         etcd_volume::look(paths, &tools, look.etcd_device.as_ref()),
-        runtime::images(paths, &tools),
+        runtime::images(paths),
         runtime::units(&tools),
-        runtime::booting(&tools),
+        runtime::booting(&tools, session_cache),
         Box::pin(endpoint::look(paths, &tools, look.endpoint.as_ref())),
         endpoint::dns(paths, look.dns),
         control_plane,
@@ -322,7 +322,8 @@ struct Files {
 }
 
 /// Reads each fact separately. If a file system does not respond, only the facts on it are missing.
-async fn files(paths: &Paths, binary: &str) -> Files {
+async fn files(paths: &Paths, binary: &str, session_cache: &SessionCache) -> Files {
+    let listeners = session_cache.listeners.clone();
     let binary = binary.to_owned();
     let (
         machine,
@@ -351,7 +352,7 @@ async fn files(paths: &Paths, binary: &str) -> Files {
         blocking("the dry run", paths, dry_run),
         blocking("kubeconfigs", paths, pki::kubeconfigs),
         blocking("the bootstrap record", paths, bootstrap),
-        blocking("listening ports", paths, ports::look),
+        blocking("listening ports", paths, move |paths| listeners.look(paths)),
     );
     Files {
         machine,

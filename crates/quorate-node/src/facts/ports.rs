@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     os::fd::AsRawFd,
+    sync::Mutex,
 };
 
 use nix::sys::socket::{
@@ -22,25 +23,43 @@ use crate::{
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
+/// The name of the program on each port.
 pub(crate) fn look(paths: &Paths) -> Result<BTreeMap<u16, String>, FileError> {
-    let asked = if paths.is_host() {
-        ask_kernel().ok()
-    } else {
-        None
-    };
-    let sockets = match asked {
-        Some(sockets) => sockets,
-        // For kernels without the `sock_diag` module, and for tests with a folder as the machine.
-        None => read_tables(paths)?,
-    };
-    let owners = owners(paths, &sockets.keys().copied().collect());
-    Ok(sockets
-        .into_iter()
-        .map(|(inode, port)| {
-            let owner = owners.get(&inode).cloned();
-            (port, owner.unwrap_or_else(|| "unknown".to_owned()))
-        })
-        .collect())
+    Owners::default().look(paths)
+}
+
+/// The programs of the sockets that were found before, by inode. Finding one takes a search through the descriptors of all processes.
+#[derive(Debug, Default)]
+pub(super) struct Owners(Mutex<BTreeMap<u64, String>>);
+
+impl Owners {
+    /// Like [`look`], but only searches for the programs of new sockets.
+    pub(super) fn look(&self, paths: &Paths) -> Result<BTreeMap<u16, String>, FileError> {
+        let asked = if paths.is_host() {
+            ask_kernel().ok()
+        } else {
+            None
+        };
+        let sockets = match asked {
+            Some(sockets) => sockets,
+            // For kernels without the `sock_diag` module, and for tests with a folder as the machine.
+            None => read_tables(paths)?,
+        };
+        let lock = || self.0.lock().expect("the mutex is not poisoned");
+        let mut known = lock().clone();
+        known.retain(|inode, _| sockets.contains_key(inode));
+        let new = sockets.keys().filter(|inode| !known.contains_key(inode));
+        let found = owners(paths, &new.copied().collect());
+        known.extend(found);
+        lock().clone_from(&known);
+        Ok(sockets
+            .into_iter()
+            .map(|(inode, port)| {
+                let owner = known.remove(&inode);
+                (port, owner.unwrap_or_else(|| "unknown".to_owned()))
+            })
+            .collect())
+    }
 }
 
 /// The port of every listening socket by inode.
@@ -237,6 +256,23 @@ garbage
         );
         assert_eq!(take_messages(&header(16, DONE), &mut sockets), Ok(false));
         assert!(sockets.is_empty());
+    }
+
+    #[test]
+    fn only_the_programs_of_new_sockets_are_searched() {
+        let (machine, owners) = (testing::machine(), Owners::default());
+        let program = || owners.look(&machine.paths).unwrap()[&6443].clone();
+        machine.write("/proc/net/tcp", TABLE);
+        machine.write("/proc/17/comm", "first\n");
+        let folder = machine.paths.at("/proc/17/fd");
+        fs::create_dir(&folder).unwrap();
+        std::os::unix::fs::symlink("socket:[4242]", folder.join("3")).unwrap();
+        std::os::unix::fs::symlink("socket:[5000]", folder.join("4")).unwrap();
+        assert_eq!(program(), "first");
+        machine.write("/proc/17/comm", "second\n");
+        assert_eq!(program(), "first");
+        machine.write("/proc/net/tcp", TABLE.replace("4242", "5000"));
+        assert_eq!(program(), "second");
     }
 
     #[test]

@@ -20,8 +20,10 @@ use serde::{Deserialize, Serialize};
 use super::{SessionCache, in_time, no_answer, patience};
 use crate::{
     command::{Command, CommandError, Tools, installed},
+    containerd_api,
     durable::{self, FileError},
     paths::Paths,
+    shown,
 };
 
 /// The systemd units whose state is reported.
@@ -232,7 +234,7 @@ impl Stanza {
     }
 }
 
-pub(super) async fn images(paths: &Paths, tools: &Tools) -> Seen<BTreeSet<String>> {
+pub(super) async fn images(paths: &Paths) -> Seen<BTreeSet<String>> {
     if !installed(paths, "ctr") {
         return Seen::now(BTreeSet::new());
     }
@@ -241,9 +243,14 @@ pub(super) async fn images(paths: &Paths, tools: &Tools) -> Seen<BTreeSet<String
     }
     in_time("images", async {
         // Only pinned images count, because the kubelet may remove any other image at any moment.
-        match list_images(tools, true, patience()).await {
-            Ok(images) => Seen::now(images),
-            Err(err) => Seen::Unknown(no_answer("images", &err)),
+        match containerd_api::image_names(&paths.at(CONTAINERD), ONLY_PINNED).await {
+            Ok(mut images) => {
+                images.retain(|name| is_reference(name));
+                Seen::now(images)
+            }
+            Err(status) => {
+                Seen::Unknown(Missing::no_answer("images", shown::line(status.message())))
+            }
         }
     })
     .await
@@ -251,6 +258,14 @@ pub(super) async fn images(paths: &Paths, tools: &Tools) -> Seen<BTreeSet<String
 
 /// The label that stops the kubelet from removing an image when the disk fills: the image could not be pulled again.
 pub(crate) const PINNED: &str = "io.cri-containerd.pinned=pinned";
+
+/// containerd's filter for images with that label.
+const ONLY_PINNED: &str = "labels.\"io.cri-containerd.pinned\"==pinned";
+
+/// containerd also lists every image under its digest.
+fn is_reference(name: &str) -> bool {
+    !name.starts_with("sha256:") && !name.is_empty()
+}
 
 /// References of the images that containerd has for the kubelet: only the pinned ones, or all.
 pub(crate) async fn list_images(
@@ -261,14 +276,13 @@ pub(crate) async fn list_images(
     let mut list =
         Command::new("ctr", within).args(["--namespace", "k8s.io", "images", "list", "-q"]);
     if pinned {
-        list = list.arg("labels.\"io.cri-containerd.pinned\"==pinned");
+        list = list.arg(ONLY_PINNED);
     }
     let out = tools.run(list).await?;
-    // containerd also lists every image under its digest.
     Ok(out
         .text()?
         .lines()
-        .filter(|line| !line.starts_with("sha256:") && !line.is_empty())
+        .filter(|line| is_reference(line))
         .map(str::to_owned)
         .collect())
 }
@@ -288,11 +302,19 @@ pub(super) async fn units(tools: &Tools) -> Seen<BTreeMap<String, Unit>> {
 }
 
 /// Whether systemd is still starting units after a boot.
-pub(super) async fn booting(tools: &Tools) -> Seen<bool> {
+pub(super) async fn booting(tools: &Tools, session_cache: &SessionCache) -> Seen<bool> {
+    if session_cache.has_booted.initialized() {
+        return Seen::now(false);
+    }
     in_time("systemd's state", async {
         let show = Command::new("systemctl", patience()).args(["show", "--property=SystemState"]);
         match tools.run(show).await.and_then(|out| out.text()) {
-            Ok(text) => Seen::now(boots(&text)),
+            Ok(text) if boots(&text) => Seen::now(true),
+            Ok(_) => {
+                // Another observation may have set it.
+                let _ = session_cache.has_booted.set(());
+                Seen::now(false)
+            }
             Err(err) => Seen::Unknown(no_answer("systemd's state", &err)),
         }
     })

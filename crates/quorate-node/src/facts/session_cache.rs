@@ -6,13 +6,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use quorate_plan::{MemberId, Missing, Seen};
 
-use super::stored::AddressSearch;
+use super::{ports::Owners, stored::AddressSearch};
 use crate::overload::Overload;
 
 /// A follower is inactive if the leader has received nothing from it for this long. That is fifty heartbeats, and five times etcd's election timeout.
@@ -37,6 +37,10 @@ pub(crate) struct SessionCache {
     pub(super) containerd: tokio::sync::OnceCell<String>,
     /// The version of kubeadm on a control-plane node. A conversion does not change it.
     pub(super) kubeadm: tokio::sync::OnceCell<String>,
+    /// Set once systemd has finished booting. The next boot ends the session.
+    pub(super) has_booted: tokio::sync::OnceCell<()>,
+    /// The programs that listen on this host.
+    pub(super) listeners: Arc<Owners>,
     /// Whether the control plane gets more time to respond.
     pub(super) overload: Overload,
 }
