@@ -15,6 +15,9 @@ pub(crate) const WHOLE_LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Maximum age of the observation that the runner acts on and sends to a host as evidence for a change.
 pub(crate) const OBSERVATIONS_AGE_MAX: Duration = Duration::from_secs(2);
 
+/// Maximum age of the observation with which a stage begins that only moves clients or pods, see [`crate::reuse`].
+pub(crate) const MOVES_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// Maximum age of an observation that a control-plane node is ready, before it gets traffic. It is well below the age that the load balancer's host
 /// accepts. Stages usually observe more often, unless one of their hosts delayed them.
 pub(crate) const READINESS_AGE_MAX: Duration = Duration::from_secs(20);

@@ -27,7 +27,7 @@ use crate::{
     fence::{self, HeldLock},
     observe::{TimedObservation, arriving_max},
     overload::Overload,
-    pace,
+    pace, reuse,
     seam::{Environment, Hosts, Infra},
     stage::act,
     stop::{Stop, StopSignal},
@@ -176,8 +176,13 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         let began = Instant::now();
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut told: Option<Instant> = None;
+        let mut ready = None;
         loop {
-            let (Next { stage, left }, mut observed) = match self.next().await {
+            let next = match ready.take() {
+                Some(next) => Ok(Some(next)),
+                None => self.next().await,
+            };
+            let (Next { stage, left }, mut observed) = match next {
                 Ok(Some(next)) => next,
                 Ok(None) => return Verdict::Done,
                 Err(verdict) => return verdict,
@@ -250,7 +255,31 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
             if !self.rests.get() {
                 self.left.set(left.saturating_sub(stage.steps.len()));
             }
+            ready = self.next_at_once(&stage, observed.into_inner());
         }
+    }
+
+    /// The stage after `done`, if the observation that `done` ended with is enough for it.
+    fn next_at_once(
+        &self,
+        done: &Stage,
+        mut observed: TimedObservation,
+    ) -> Option<(Next, TimedObservation)> {
+        if !reuse::only_moves(done) || self.stop.asked() != Stop::No {
+            return None;
+        }
+        let age = observed.whole_at.elapsed();
+        let seen = observed.now();
+        let planning = (self.planner)(self.intent, seen);
+        let next = next(&planning, Some(self.approved), self.intent, seen).ok()??;
+        // An older part of the observation may show an earlier stage as open.
+        let is_later = self.number(&next.stage) > self.number(done);
+        if !is_later || !reuse::is_enough(done, &next.stage, age) {
+            return None;
+        }
+        self.tell_decision(Decision::Stage(next.stage.clone()), seen);
+        self.left.set(next.left);
+        Some((next, observed))
     }
 
     /// Reports, once each, problems that the guard only tolerates for this stage's change.

@@ -216,6 +216,10 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             (Ensure::Infra(what), _) => self.make_machine(step, what, deadline).await?,
             (Ensure::Host(what), Place::Host(node)) => {
                 self.make_on_host(step, what, node, deadline).await?;
+                if let HostState::LeaderMoved(_) = what {
+                    // The other members were seen with the previous leader, so the guard would not count them as healthy.
+                    self.look_at_everything(Duration::ZERO).await;
+                }
                 let shows = Instant::now() + pace::SHOWS_WITHIN;
                 return self
                     .observe_until_satisfied(step, deadline.min(shows))

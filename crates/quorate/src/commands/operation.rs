@@ -216,6 +216,7 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
         say_rest(planning, console);
         if let Some(failure) = refused(planning) {
             cluster.hint_at_trust(seen, console);
+            hint_at_lost_hosts(intent, planned, console);
             return Err(failure);
         }
         if plan.is_empty() {
@@ -275,6 +276,23 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
 
     fn waits_for_health(&mut self, reason: &str) {
         say_reason(reason, self.console);
+    }
+}
+
+/// An upgrade needs every node. Prints how it continues without one that does not respond.
+fn hint_at_lost_hosts(intent: &Intent, planned: &Planned, console: &mut Console) {
+    if !matches!(intent.goal, Goal::Upgrade { .. }) || planned.planning.waiting.is_empty() {
+        return;
+    }
+    let label = console.paint_err().paint(Style::Bold, "hint:");
+    let spec = &intent.spec;
+    let control_plane = spec.control_plane.keys().map(|node| (node, "replace"));
+    for (node, verb) in control_plane.chain(spec.workers.keys().map(|node| (node, "remove"))) {
+        if planned.seen.host(node).is_err() {
+            console.say(format!(
+                "{label} if {node} is lost, run `quorate {verb} {node}` first"
+            ));
+        }
     }
 }
 
