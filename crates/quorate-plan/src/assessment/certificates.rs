@@ -54,13 +54,23 @@ impl Expiry {
         }
     }
 
+    /// When it expires, unless it has already: `in 3 days`.
+    pub fn time_left(&self) -> Option<String> {
+        Some(match self.days_left {
+            ..0 => return None,
+            0 => "within a day".to_owned(),
+            1 => "in 1 day".to_owned(),
+            days => format!("in {days} days"),
+        })
+    }
+
     /// The problem, if it expires soon.
     pub(super) fn problem(&self) -> Option<Problem> {
-        let when = match self.days_left {
-            ..0 => "has expired".to_owned(),
-            days @ 0..URGENT_DAYS => format!("expires in {days} days, which is urgent"),
-            days @ URGENT_DAYS..PROBLEM_DAYS => format!("expires in {days} days"),
-            PROBLEM_DAYS.. => return None,
+        let when = match (self.time_left(), self.days_left) {
+            (None, _) => "has expired".to_owned(),
+            (Some(left), ..URGENT_DAYS) => format!("expires {left}, which is urgent"),
+            (Some(left), URGENT_DAYS..PROBLEM_DAYS) => format!("expires {left}"),
+            (Some(_), PROBLEM_DAYS..) => return None,
         };
         let remedy = self.remedy().map(|remedy| format!(": {remedy}"));
         Some(Problem {

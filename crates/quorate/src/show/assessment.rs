@@ -158,10 +158,7 @@ pub fn verdict(
         out += &format!("  shared address: {}, {held}\n", shared.address);
     }
     if let Some(expiry) = &assessment.nearest_expiry {
-        let when = match expiry.days_left {
-            ..0 => "expired".to_owned(),
-            days => format!("in {days} days"),
-        };
+        let when = expiry.time_left().unwrap_or_else(|| "expired".to_owned());
         let renew = match expiry.remedy() {
             Some(remedy) if expiry.days_left < RENEW_BEFORE_DAYS => format!("; {remedy}"),
             Some(_) | None => String::new(),
