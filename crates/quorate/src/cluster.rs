@@ -82,11 +82,36 @@ impl ClusterFile {
         })
     }
 
+    /// Like [`Self::read`], without the files that it names, such as manifests and keys. The result only serves to find the hosts.
+    ///
+    /// # Errors
+    /// If it cannot be read or is invalid.
+    pub fn read_alone(
+        file: &Path,
+        directories: Directories,
+        console: &mut Console,
+    ) -> Result<Self, Failure> {
+        Self::parse(file, directories, console, |directory| {
+            Ok(terraform_cli::inventory(directory)?)
+        })
+    }
+
     /// Like [`Self::read`], with another source for the machines that Terraform created in a folder.
     ///
     /// # Errors
     /// Like [`Self::read`], and if that source fails.
     pub fn read_with(
+        file: &Path,
+        directories: Directories,
+        console: &mut Console,
+        inventory: impl FnOnce(&Path) -> Result<Inventory, Failure>,
+    ) -> Result<Self, Failure> {
+        let mut cluster = Self::parse(file, directories, console, inventory)?;
+        cluster.load()?;
+        Ok(cluster)
+    }
+
+    fn parse(
         file: &Path,
         directories: Directories,
         console: &mut Console,
@@ -117,13 +142,27 @@ impl ClusterFile {
                 }
             },
         );
-        let (mut spec, warnings) = match (read, asked) {
+        let (spec, warnings) = match (read, asked) {
             (Ok(read), _) => read,
             (Err(found), Some(failure)) if found.is_empty() => return Err(failure),
             (Err(found), _) => return Err(mistakes(&found, &text, console)),
         };
+        Ok(Self {
+            path,
+            spec,
+            default_backups: !spec::mentions_backups(&text),
+            warnings,
+            directories,
+            backup: BackupPlace::default(),
+            restore: Default::default(),
+        })
+    }
+
+    /// Reads the files that the cluster file names, and checks its keys.
+    fn load(&mut self) -> Result<(), Failure> {
+        let Self { path, spec, .. } = self;
         if let Cni::Manifest { file, text } = &mut spec.network.cni {
-            let manifest = beside(&path, file);
+            let manifest = beside(path, file);
             *text = text_file::read_up_to(
                 MANIFEST_BYTES_MAX,
                 "the manifest of the pod network",
@@ -143,11 +182,11 @@ impl ClusterFile {
                 .into_iter()
                 .chain([(&packages.key_file, &mut packages.key)]);
             for (file, key) in keys.filter(|(file, _)| !file.is_empty()) {
-                *key = public_key(&beside(&path, file))?;
+                *key = public_key(&beside(path, file))?;
             }
         }
         spec.settings.load(
-            |file| text_file::read("a file of the API server", &beside(&path, file)),
+            |file| text_file::read("a file of the API server", &beside(path, file)),
             Failure::usage,
         )?;
         for recipient in spec.backups.iter().flat_map(|file| &file.recipients) {
@@ -159,15 +198,7 @@ impl ClusterFile {
                 )
             })?;
         }
-        Ok(Self {
-            path,
-            spec,
-            default_backups: !spec::mentions_backups(&text),
-            warnings,
-            directories,
-            backup: BackupPlace::default(),
-            restore: Default::default(),
-        })
+        Ok(())
     }
 
     /// Prints the warnings about the file.

@@ -34,7 +34,8 @@ pub struct Arguments {
 /// # Errors
 /// If the hosts are not local, the name was not typed, or something could not be deleted.
 pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
-    let cluster = ClusterFile::read(&arguments.file.file, Directories::of_process()?, console)?;
+    let cluster =
+        ClusterFile::read_alone(&arguments.file.file, Directories::of_process()?, console)?;
     match cluster.spec.provider {
         Provider::Local { .. } => {}
         Provider::Terraform { .. } => {
