@@ -55,12 +55,13 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     }
 
     hosts.power_off(AWAY)?;
-    stops(stage, &upgrade, &["waiting: w-2 to answer"])?;
+    stage.tell(NAME, Happened::PoweredOff(AWAY.parse()?));
+    let words = ["waiting: w-2 to answer", "`quorate remove w-2`"];
+    stops(stage, &upgrade, &words)?;
     let text = fs::read_to_string(file)?;
     let lines = text.split_inclusive('\n');
     let rest = lines.filter(|line| !line.contains(&format!("name: {AWAY},")));
     fs::write(file, rest.collect::<String>())?;
-    stage.tell(NAME, Happened::ByHand);
     let accept = format!("worker-may-run={AWAY}");
     stage.succeed(&["remove", AWAY, "--accept", &accept, "--yes", "-f", file])?;
     stage.succeed(&upgrade)?;

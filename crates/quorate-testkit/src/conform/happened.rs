@@ -12,6 +12,8 @@ pub enum Happened {
     Destroyed(NodeName),
     /// A machine lost all its connections, to the other machines and to the operator. It kept running.
     CutOff(NodeName),
+    /// A machine lost power, and stays off.
+    PoweredOff(NodeName),
     /// All machines are connected again.
     Healed,
     /// An operator changed the cluster manually, with tools that write no journal. Its state is unknown from then on.
@@ -38,6 +40,10 @@ impl Happened {
                 each(&mut left.worlds, |world| world.lose_disk(node));
             }
             Self::CutOff(node) => each(&mut left.worlds, |world| world.cut(node)),
+            Self::PoweredOff(node) => {
+                left.in_hand.retain(|step| !on(step, node));
+                each(&mut left.worlds, |world| world.power_off(node));
+            }
             Self::Healed => each(&mut left.worlds, |world| {
                 let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();
                 for node in &nodes {

@@ -3,7 +3,7 @@
 use std::{fmt, path::Path};
 
 use quorate_exec::{Journal, journal::JournalError};
-use quorate_plan::{Event, Goal, Step};
+use quorate_plan::{Event, Goal, Step, event::Verdict};
 
 use super::{Dated, Diverged, Followed, Left, follow, imagine, together};
 use crate::render;
@@ -147,7 +147,13 @@ fn one(events: &[Event], before: &Left) -> (Found, Option<Left>) {
         Ok(followed) => {
             // Another run may have been in progress at the same time, and changed the world in which this one was planned.
             let nothing = followed.effects == 0 && !before.worlds.is_empty();
-            let left = (!nothing).then(|| followed.left.clone());
+            let left = match nothing {
+                false => Some(followed.left.clone()),
+                true if known && followed.verdict == Some(Verdict::Done) => {
+                    Some(most_likely_first(&followed.left, before))
+                }
+                true => None,
+            };
             let found = if known {
                 Found::GoesOn(followed)
             } else {
@@ -157,6 +163,18 @@ fn one(events: &[Event], before: &Left) -> (Found, Option<Left>) {
         }
         Err(diverged) if diverged.event == 1 => unexplained(diverged.what),
         Err(diverged) => (Found::Diverged(diverged), unknown()),
+    }
+}
+
+/// `before`, beginning with the worlds of a run that was done without an effect of its own: hosts had completed the steps that they had in hand.
+fn most_likely_first(done: &Left, before: &Left) -> Left {
+    let others = before
+        .worlds
+        .iter()
+        .filter(|one| !done.worlds.contains(one));
+    Left {
+        worlds: done.worlds.iter().chain(others).cloned().collect(),
+        in_hand: before.in_hand.clone(),
     }
 }
 
