@@ -1,14 +1,15 @@
 //! Upgrades that take etcd to its next minor version, with the mixed version proxy: from 1.36 ([`run`]), and from 1.35 ([`two_minors`]).
 
-use std::{fs, time::Duration};
+use std::{fs, process::Stdio, time::Duration};
 
 use anyhow::Result;
 
 use crate::{
     bare::Bare,
+    judge::members,
     load::Load,
     restore,
-    stage::{Stage, said},
+    stage::{Stage, said, tail},
     upgrade::{KUBECTL, name_version, stops},
     upgrade_patch::{check_version, stage_only},
 };
@@ -23,6 +24,9 @@ const NEW_RESOURCE: &str = "/apis/storagemigration.k8s.io/v1/storageversionmigra
 
 /// An API server asks a restarted peer for its resources at intervals that double.
 const WITHIN: Duration = Duration::from_secs(120);
+
+/// Time for the first minor version, and for a node that is rolled back.
+const LEG_WITHIN: Duration = Duration::from_secs(900);
 
 /// Runs the case `upgrade-1.37`.
 pub fn run(stage: &mut Stage) -> Result<()> {
@@ -119,7 +123,21 @@ pub fn two_minors(stage: &mut Stage) -> Result<()> {
     stops(stage, &upgrade, &["upgrade to 1.36 first"])?;
 
     let via = stage.bundle.with_file_name(BETWEEN).display().to_string();
-    stage.succeed(&[&upgrade[..], &["--via", &via]].concat())?;
+    let upgrade = [&upgrade[..], &["--via", &via]].concat();
+    roll_back_etcd(stage, &hosts, &upgrade)?;
+
+    let kubeconfig = stage.directory.join("kubeconfig");
+    let out = kubeconfig.display().to_string();
+    stage.succeed(&["kubeconfig", "-f", &file, "--out", &out])?;
+    let load = Load::start(&kubeconfig)?;
+    let part = ("the rest of the upgrade", load.now());
+    stage.succeed(&upgrade)?;
+    let [_, established @ ..] = load.finish_measured(stage, part)?;
+    stage.check_eq(
+        "no request failed on an established connection",
+        &established.map(|summary| summary.failed),
+        &[0, 0],
+    );
     check_version(stage, &hosts, NODES.len(), NEW)?;
     for node in NODES {
         etcd_is(stage, &hosts, node, "3.7", "3.7");
@@ -135,6 +153,52 @@ pub fn two_minors(stage: &mut Stage) -> Result<()> {
         "`upgrade` has nothing to do",
         said(&again).contains("nothing to do"),
     );
+    Ok(())
+}
+
+/// Runs the upgrade, and breaks the scheduler's image of the last version on cp-2 once that is staged. Its etcd has to return to 3.6, on its data.
+fn roll_back_etcd(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<()> {
+    let before = members(hosts, "cp-1")?;
+    let image = format!("quorate.local/kube-scheduler:v{NEW}");
+    let pause = stage.with_bundle(NEW, |stage| Ok(stage.image("pause")?.to_owned()))?;
+    let log = stage.directory.join("upgrade.log");
+    let mut command = stage.command(upgrade);
+    command.stdout(Stdio::null());
+    let mut process = command.stderr(fs::File::create(&log)?).spawn()?;
+    let breaks = format!("ctr -n k8s.io images tag --force {pause} {image}");
+    for (what, condition) in [
+        (
+            "one command gets from 1.35 to the staging of 1.37",
+            format!("grep -q {NEW} /var/lib/quorate/upgrade.json && {breaks}"),
+        ),
+        (
+            "cp-2 gets etcd 3.7",
+            "grep -q etcd:3.7 /etc/kubernetes/manifests/etcd.yaml".to_owned(),
+        ),
+    ] {
+        // The pause keeps the processors free for the upgrade.
+        let script = format!("{{ {condition}; }} || {{ sleep 2; false; }}");
+        stage.wait(what, LEG_WITHIN, |_| {
+            hosts.holds("cp-2", &script) || !matches!(process.try_wait(), Ok(None))
+        });
+    }
+    etcd_is(stage, hosts, "cp-2", "3.7", "3.6");
+    if !stage.wait("the command ends", LEG_WITHIN, |_| {
+        !matches!(process.try_wait(), Ok(None))
+    }) {
+        process.kill()?;
+    }
+    let (status, text) = (process.wait()?, tail(&fs::read_to_string(log)?, 14));
+    stage.say(&text);
+    stage.check(
+        "it stops, and has rolled cp-2 back",
+        !status.success() && text.contains("the previous version is healthy"),
+    );
+    etcd_is(stage, hosts, "cp-1", "3.7", "3.6");
+    etcd_is(stage, hosts, "cp-2", "3.6", "3.6");
+    let after = members(hosts, "cp-2")?;
+    stage.check_eq("etcd has the same members", &after, &before);
+    hosts.run("cp-2", &format!("ctr -n k8s.io images rm {image}"))?;
     Ok(())
 }
 
