@@ -22,7 +22,7 @@ pub const CASES: &[Case] = &[
     },
     Case {
         name: "ordinary",
-        full: false,
+        full: true,
         budget_s: 540,
         kubernetes: None,
         about: "under load at both addresses: an ordinary single control-plane node becomes three, then the first one loses power",
@@ -134,7 +134,7 @@ pub const CASES: &[Case] = &[
     },
     Case {
         name: "upgrade-patch",
-        full: true,
+        full: false,
         budget_s: 600,
         kubernetes: Some("1.35.4 1.35.12"),
         about: "under load: a patch upgrade and a reboot of all nodes, without a failed request on an established connection",
@@ -159,9 +159,9 @@ pub const CASES: &[Case] = &[
     Case {
         name: "upgrade-two-minors",
         full: true,
-        budget_s: 1100,
+        budget_s: 1300,
         kubernetes: Some("1.35.4 1.36.8 1.37.3"),
-        about: "one command takes 1.35 to 1.37, and etcd 3.6 to 3.7",
+        about: "one command takes 1.35 to 1.37; a node fails and returns from etcd 3.7 to 3.6, and the same command continues",
         run: upgrade_etcd::two_minors,
     },
     Case {

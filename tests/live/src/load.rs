@@ -27,6 +27,9 @@ const WRITES_MIN: usize = 50;
 /// The longest time that any stream of requests may go without a response while control-plane nodes come and go.
 const GAP_MAX: Duration = Duration::from_secs(5);
 
+/// The longest gap of a stage is printed if it is this long.
+const GAP_SHOWN_MIN: Duration = Duration::from_millis(200);
+
 /// The number of failed requests that are printed for each stream in each part.
 const FAILURES_SHOWN: usize = 5;
 
@@ -146,6 +149,15 @@ impl Load {
             None => format!("{time:.2?} into the load"),
         };
         let (summaries, seen) = self.end(stage, parts, Harm::Failures)?;
+        for ((title, _), period) in stages.iter().zip(begins.windows(2)) {
+            let (gap, began) = seen.new.gap(period[0], period[1]);
+            if gap >= GAP_SHOWN_MIN {
+                let into = began - period[0];
+                stage.say(&format!(
+                    "new connections: a gap of {gap:.0?}, {into:.2?} into `{title}`"
+                ));
+            }
+        }
         for ((part, begin), streams) in parts.iter().zip(&summaries) {
             let timelines = [&seen.new, &seen.kept, &seen.write];
             for ((stream, timeline), summary) in STREAMS.into_iter().zip(timelines).zip(streams) {

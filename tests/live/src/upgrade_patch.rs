@@ -132,6 +132,14 @@ pub fn check_version(stage: &mut Stage, hosts: &Bare, count: usize, version: &st
     Ok(())
 }
 
+/// Whether two titles are those of the same pass over the nodes, for different nodes.
+fn is_another_node(one: &str, other: &str) -> bool {
+    match (one.rsplit_once(' '), other.rsplit_once(' ')) {
+        (Some(one), Some(other)) => one.0 == other.0 && one.1 != other.1,
+        _ => false,
+    }
+}
+
 /// The times of a run, from its journal.
 #[derive(Default)]
 pub struct Run {
@@ -175,7 +183,7 @@ impl Run {
                     if let Some((since, before)) = idle_since.take() {
                         let idle_ms = at.saturating_sub(since);
                         run.idle_ms += idle_ms;
-                        if before != visit {
+                        if is_another_node(before, visit) {
                             run.idle_between_nodes_ms += idle_ms;
                         }
                     }
@@ -190,6 +198,10 @@ impl Run {
         for ((title, from), (_, to)) in run.stages.iter().zip(run.stages.iter().skip(1)) {
             stage.say(&format!("{:>7} ms  {title}", to.saturating_sub(*from)));
         }
+        stage.say(&format!(
+            "no step ran for {} ms, {} ms of them between nodes",
+            run.idle_ms, run.idle_between_nodes_ms
+        ));
         lines.retain(|line| line.contains("stopping the API server") || line.contains(" hold "));
         stage.check_eq(
             "each API server was stopped once, and all requests were held back",
