@@ -6,7 +6,7 @@ use quorate_kube::{Client, PatchKind};
 use quorate_plan::{NodeName, Permit, state};
 use serde_json::{Value, json};
 
-use super::{ANSWER_WITHIN, Act, Work, own_api};
+use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, own_api};
 use crate::{
     error::ActionError,
     facts::{DRAINED, LISTS_WITHIN},
@@ -19,7 +19,12 @@ const WAS_CORDONED: &str = "was-cordoned";
 impl Act for state::Drained {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let client = own_api(work)?;
-        let node = node(&client, &self.node).await?;
+        // This host's API server may have just restarted.
+        let read = || async {
+            let read = node(&client, &self.node).await;
+            read.map_err(|error| shown::line(&shown::chain(&error)))
+        };
+        let node = work.wait_for("the node", TOOL_WITHIN, read).await?;
         alone(&self.node, &movable(&client, &self.node).await?)?;
         let (begun, done) = notes(&node);
         patch(&client, &self.node, true, Some(begun)).await?;
