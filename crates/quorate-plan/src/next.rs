@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     change::Change,
     guard::permit,
-    intent::Intent,
+    intent::{Goal, Intent},
     lint,
     observation::Observation,
     plan::{Plan, PlanChange, Planning, Stage, Waiting},
@@ -91,7 +91,16 @@ pub fn next(
     let reached = |step: &Step| matches!(step.status(seen), Status::Reached(_));
     // Each host checks the change again with its own observation. This check avoids starting a stage that a host would refuse.
     let permitted = |change: &Change| permit(seen, change, &intent.accepted).map(drop);
-    let stage = choose(planning, approved, reached, permitted)?;
+    let has_rejoined = || {
+        matches!(intent.goal, Goal::Upgrade { .. })
+            && approved.is_some_and(adds_voter)
+            && !adds_voter(&planning.plan)
+    };
+    let stage = choose(planning, approved, reached, permitted).map_err(|hold| match hold {
+        // The join has undone the node's reset, so not all approved steps are reached any more.
+        Hold::PlanChanged(_) if has_rejoined() => Hold::More(planning.plan.clone()),
+        hold => hold,
+    })?;
     if stage.is_some() {
         lint::sound(&planning.plan, seen).map_err(|refusal| Hold::Refused(vec![refusal]))?;
     }
@@ -99,6 +108,11 @@ pub fn next(
         stage: stage.clone(),
         left: planning.plan.len(),
     }))
+}
+
+fn adds_voter(plan: &Plan) -> bool {
+    let mut changes = plan.stages.iter().map(|stage| &stage.change);
+    changes.any(|change| matches!(change, Some(Change::AddVoter { .. })))
 }
 
 /// The same decision, for callers that determine themselves which steps are reached and which changes are permitted.

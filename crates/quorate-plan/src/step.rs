@@ -127,6 +127,8 @@ pub enum Reason {
     Unwanted,
     /// The operator asked to replace it.
     Replaced,
+    /// Its upgrade has failed, and its etcd member could not be rolled back.
+    NotRolledBack,
     /// Several observations show that it is dead: see [`crate::health`].
     Dead,
     /// The address of its host is unknown, so it is removed from the cluster without a reset.

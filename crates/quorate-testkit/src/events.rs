@@ -11,6 +11,7 @@
 //! | `alarm HOST KIND` | the host's etcd member raises an alarm |
 //! | `edit HOST FILE FLAG` | edits a static pod manifest manually. A component that binds to another host's address crashes |
 //! | `old-data HOST`, `lose-etcd-data HOST` | the host has data of an old etcd cluster, or an empty data directory after a power cycle |
+//! | `fail-rollback HOST` | the host's upgrade has failed, and etcd does not start after the rollback |
 //! | `volume HOST`, `volume HOST holds WORD` | prints what is on etcd's disk there, or replaces its content by something else, or by `nothing` |
 //! | `members`, `targets` | prints etcd's member list, or the targets as the cloud API reports them |
 //! | `add-learner URL`, `remove-member HOST`, `remove-member URL` | changes etcd's member list manually, and nothing else |
@@ -109,6 +110,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         ["heal", ..] => world.heal(&host()),
         ["unreach", ..] => world.machine_mut(&host()).unreachable = true,
         ["reinstall", ..] => world.lose_disk(&host()),
+        ["fail-rollback", ..] => world.fail_rollback(&host()),
         ["lose-etcd-data", ..] => world.lose_etcd_data(&host()),
         ["volume", _, "holds", what] => {
             let volume = world.machine_mut(&host()).volume.as_mut();

@@ -42,6 +42,9 @@ pub struct UpgradeRecord {
     pub has_upgraded: bool,
     /// The part that is being replaced, and has not been healthy since.
     pub unverified: Option<UpgradePart>,
+    /// The last attempt has failed, and etcd did not start after its rollback.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_etcd: bool,
 }
 
 /// What an upgrade replaces at once, and rolls back together.

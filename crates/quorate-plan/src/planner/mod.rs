@@ -15,6 +15,7 @@ mod old_address_rule;
 mod peer_proxy;
 mod preflight;
 mod records;
+mod rejoin;
 mod remove;
 mod remove_worker;
 mod repair;

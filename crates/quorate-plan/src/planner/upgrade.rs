@@ -7,7 +7,7 @@ use super::{
     converge::Convergence,
     draft::Draft,
     peer_proxy::PeerProxy,
-    preflight,
+    preflight, rejoin,
     rolling::{Roll, Visit, asked, groups, votes},
     situation,
 };
@@ -47,6 +47,9 @@ pub(super) fn plan(
     pause_after: Option<&NodeName>,
     parallel: NonZeroUsize,
 ) -> Planning {
+    if let Some(planning) = rejoin::plan(intent, seen) {
+        return planning;
+    }
     let mut draft = Draft {
         refused: preflight::held(intent, seen),
         ..Draft::default()

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_plan::{NodeName, observation::Power};
+use quorate_plan::{
+    NodeName,
+    observation::{Power, UpgradePart},
+};
 
 use super::{
     World,
@@ -60,6 +63,17 @@ impl World {
         self.power_off(node);
         self.machine_mut(node).disk.etcd = None;
         self.power_on(node);
+    }
+
+    /// Leaves a staged host as an upgrade does that has failed, and after whose rollback etcd does not start.
+    pub fn fail_rollback(&mut self, node: &NodeName) {
+        let machine = self.machine_mut(node);
+        machine.disk.unreadable = machine.disk.etcd.as_ref().map(|etcd| etcd.member);
+        machine.memory.pods.clear();
+        if let Some(record) = &mut machine.disk.maintenance.upgrade {
+            record.unverified = Some(UpgradePart::ControlPlane);
+            record.has_lost_etcd = true;
+        }
     }
 
     /// Replaces the machine with an empty one that has the same name and address. A provider's machine is gone until the provider re-creates it.

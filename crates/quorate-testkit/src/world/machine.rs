@@ -152,6 +152,8 @@ pub struct Disk {
     pub volume_in_place: bool,
     /// etcd's data directory. `None`: empty.
     pub etcd: Option<EtcdDisk>,
+    /// The member whose data etcd cannot read.
+    pub unreadable: Option<MemberId>,
     /// Data that a reset or a restarted bootstrap has archived.
     pub archived: Vec<EtcdDisk>,
     /// The marker of the empty-data guard, outside etcd's data directory.

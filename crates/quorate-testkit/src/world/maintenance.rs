@@ -72,6 +72,7 @@ impl Effect for state::UpgradeStaged {
             bundle: self.bundle,
             has_upgraded: false,
             unverified: None,
+            has_lost_etcd: false,
         });
         Ok(())
     }
@@ -86,6 +87,7 @@ fn record(
     let upgrade = world.machine_mut(node).disk.maintenance.upgrade.as_mut();
     let upgrade = upgrade.ok_or_else(|| failed("no upgrade is staged"))?;
     upgrade.has_upgraded |= unverified.is_none();
+    upgrade.has_lost_etcd = false;
     Ok(std::mem::replace(&mut upgrade.unverified, unverified) != unverified)
 }
 

@@ -142,6 +142,11 @@ impl World {
 
     /// Restarts a member with data. If it was removed, its peers report that to it, and its data is useless.
     fn restarts(&self, node: &NodeName, disk: &EtcdDisk) -> Result<(), String> {
+        if self.machine(node).disk.unreadable == Some(disk.member) {
+            return Err(
+                "invalid downgrade; server version is lower than determined cluster version".into(),
+            );
+        }
         let cluster = &self.clusters[&disk.cluster];
         let told = self
             .participants(disk.cluster)

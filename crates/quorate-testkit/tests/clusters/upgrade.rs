@@ -161,6 +161,65 @@ async fn killed_at_every_effect() {
     }
 }
 
+/// Runs plans until none is left. Returns whether the first one was killed.
+async fn rejoin(shared: &Shared, intent: &Intent, script: Script) -> bool {
+    let first = apply(shared, intent, operator(4), script).await;
+    let mut verdict = first.verdict.clone();
+    for run in 5..8 {
+        shared.rest().await;
+        if verdict == Some(Verdict::Done) {
+            break;
+        }
+        let again = apply(shared, intent, operator(run), Script::none()).await;
+        let has_gone_on = matches!(again.verdict, Some(Verdict::Done | Verdict::More));
+        assert!(has_gone_on, "{}", again.text());
+        verdict = again.verdict;
+    }
+    assert_eq!(verdict, Some(Verdict::Done));
+    first.verdict.is_none()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_cannot_be_rolled_back_joins_again() {
+    for is_shared in [false, true] {
+        let cluster = Cluster {
+            shared: is_shared,
+            ..Cluster::default()
+        };
+        let (world, intent) = running(cluster).await;
+        let paused = Intent {
+            goal: Goal::Upgrade {
+                pause_after: Some(node("cp-2")),
+                parallel: NonZeroUsize::MIN,
+            },
+            ..intent.clone()
+        };
+        let shared = Shared::new(world);
+        let first = apply(&shared, &paused, operator(2), Script::none()).await;
+        assert_eq!(first.verdict, Some(Verdict::Done), "{}", first.text());
+        shared.change(|world| world.fail_rollback(&node("cp-3")));
+        shared.rest().await;
+        let failed = shared.world().clone();
+        let old = failed.machine(&node("cp-3")).disk.etcd.clone().unwrap();
+        for effect in 1.. {
+            let shared = Shared::new(failed.clone());
+            let was_killed = rejoin(&shared, &intent, Script::at(effect, Fault::KillAfter)).await;
+            assert_eq!(shared.violations(), Vec::<String>::new());
+            let world = shared.world();
+            assert!(has_new_api_servers(&world), "effect {effect}");
+            assert_eq!(world.machine(&node("w-1")).disk.kubernetes, NEW);
+            let last = world.machine(&node("cp-3"));
+            assert!(last.serves("etcd") && last.serves("kube-apiserver"));
+            assert_ne!(last.disk.etcd.as_ref().unwrap().member, old.member);
+            assert_eq!(last.disk.archived, std::slice::from_ref(&old));
+            if !was_killed {
+                assert!(effect > 10, "only {effect} effects");
+                break;
+            }
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_only_node_continues_without_its_api() {
     let (mut world, intent) = running(Cluster {
@@ -175,6 +234,7 @@ async fn the_only_node_continues_without_its_api() {
         bundle: intent.bundle.id.clone(),
         has_upgraded: false,
         unverified: Some(UpgradePart::ControlPlane),
+        has_lost_etcd: false,
     });
     let seen = world.observe(&intent);
     let planning = quorate_plan::plan(&intent, &seen);

@@ -55,10 +55,8 @@ impl Act for state::ControlPlaneUpgraded {
         work.progress
             .say("the new version is not healthy: rolling back");
         // If the new etcd does not run, the old one is tried in any case: it refuses data of a newer cluster version.
-        let status = clients::etcd(paths, clients::LOCAL_ETCD)?
-            .status(ANSWER_WITHIN)
-            .await;
-        let keeps_etcd = status.is_ok_and(|status| {
+        let etcd = clients::etcd(paths, clients::LOCAL_ETCD)?;
+        let keeps_etcd = etcd.status(ANSWER_WITHIN).await.is_ok_and(|status| {
             !may_downgrade_etcd(work, version(&old["etcd"]), Version::parse(&status.version))
         });
         if keeps_etcd {
@@ -73,11 +71,22 @@ impl Act for state::ControlPlaneUpgraded {
                 "the rollback failed too ({}): restore the backup with the previous version in the cluster file",
                 shown::chain(&again)
             ),
-            Err(again) => format!(
-                "the rollback failed too ({}): run `quorate replace {}`",
-                shown::chain(&again),
-                work.node
-            ),
+            Err(again) => {
+                let has_lost_etcd = etcd.status(ANSWER_WITHIN).await.is_err();
+                if has_lost_etcd {
+                    previous.lose_etcd()?;
+                }
+                let node = work.node;
+                let is_last =
+                    !may_downgrade_etcd(work, version(&old["etcd"]), version(&new["etcd"]));
+                let next = match has_lost_etcd && is_last {
+                    true => format!(
+                        "the next run removes the etcd member of {node}, and joins it again as a learner"
+                    ),
+                    false => format!("run `quorate replace {node}`"),
+                };
+                format!("the rollback failed too ({}): {next}", shown::chain(&again))
+            }
         };
         Err(ActionError::NotUpgraded {
             cause: shown::chain(&error),

@@ -42,9 +42,10 @@ impl<'a> Previous<'a> {
             for file in files.iter().filter(|file| file.exists()) {
                 copy(file, &previous.copy_of(file))?;
             }
-            previous.record.unverified = Some(part);
-            durable::write_json(&paths.state(UPGRADE), &previous.record)?;
         }
+        previous.record.unverified = Some(part);
+        previous.record.has_lost_etcd = false;
+        durable::write_json(&paths.state(UPGRADE), &previous.record)?;
         Ok(previous)
     }
 
@@ -69,6 +70,12 @@ impl<'a> Previous<'a> {
     pub(super) fn settle(mut self, is_new: bool) -> Result<(), FileError> {
         self.record.has_upgraded |= is_new;
         self.record.unverified = None;
+        durable::write_json(&self.paths.state(UPGRADE), &self.record)
+    }
+
+    /// Records that etcd does not start after the rollback.
+    pub(super) fn lose_etcd(mut self) -> Result<(), FileError> {
+        self.record.has_lost_etcd = true;
         durable::write_json(&self.paths.state(UPGRADE), &self.record)
     }
 }
@@ -97,6 +104,7 @@ mod tests {
             bundle: "b".into(),
             has_upgraded: false,
             unverified: None,
+            has_lost_etcd: false,
         };
         durable::write_json(&paths.state(UPGRADE), &record).unwrap();
         let files = [paths.at("/usr/bin/kubelet")];

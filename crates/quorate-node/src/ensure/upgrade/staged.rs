@@ -100,6 +100,7 @@ impl Act for state::UpgradeStaged {
             bundle: self.bundle.clone(),
             has_upgraded: earlier.is_some_and(|record| record.has_upgraded),
             unverified: earlier.and_then(|record| record.unverified),
+            has_lost_etcd: earlier.is_some_and(|record| record.has_lost_etcd),
         };
         Ok(durable::write_json(&paths.state(UPGRADE), &record)?)
     }
