@@ -83,6 +83,7 @@ pub struct Repositories {
     pub containerd: String,
     /// The ASCII-armored public key of the distribution's repository.
     distribution_key: String,
+    owner: Key,
     place: PathBuf,
     server: FileServer,
 }
@@ -125,9 +126,22 @@ impl Repositories {
             cri_tools: cri_tools.version,
             containerd,
             distribution_key: other.public()?,
+            owner,
             place: place.to_path_buf(),
             server: FileServer::start(place.join("truth"), at)?,
         })
+    }
+
+    /// Publishes the packages of a later patch release, and returns their version.
+    pub fn add(&self, bundle: &Path, release: &str) -> Result<String> {
+        let folder = self.place.join("truth").join(KUBERNETES);
+        add_release(
+            &folder,
+            &self.owner,
+            &self.place.join("making"),
+            bundle,
+            release,
+        )
     }
 
     /// The address of Kubernetes' repository.
@@ -150,6 +164,22 @@ impl Repositories {
             Told::Nothing => None,
         });
     }
+}
+
+/// Publishes the packages of a bundle in the repository in `folder`, and returns their version.
+pub fn add_release(
+    folder: &Path,
+    key: &Key,
+    makers: &Path,
+    bundle: &Path,
+    release: &str,
+) -> Result<String> {
+    let version = format!("{release}-1.1");
+    for package in of_kubernetes(bundle, &version)? {
+        package.build(makers, &folder.join(POOL))?;
+    }
+    publish(folder, key, "now")?;
+    Ok(version)
 }
 
 /// A shell script that makes a flat repository the only one of a host.

@@ -127,9 +127,9 @@ pub const CASES: &[Case] = &[
     Case {
         name: "upgrade",
         full: true,
-        budget_s: 1200,
-        kubernetes: Some("1.35.4 1.36.3"),
-        about: "under load: an upgrade is blocked, paused, rolled back on a control-plane node and on a worker, and completed",
+        budget_s: 1600,
+        kubernetes: Some("1.35.4 1.36.8"),
+        about: "under load: an upgrade is blocked, paused, rolled back on a control-plane node, an add-on and a worker, and completed",
         run: upgrade::run,
     },
     Case {
@@ -144,16 +144,16 @@ pub const CASES: &[Case] = &[
         name: "upgrade-existing",
         full: true,
         budget_s: 900,
-        kubernetes: Some("1.35.4 1.36.3"),
+        kubernetes: Some("1.35.4 1.36.8"),
         about: "a cluster of kubeadm with official image names and a packaged kubelet is upgraded, with a power loss in the middle",
         run: upgrade::existing,
     },
     Case {
         name: "upgrade-1.37",
         full: true,
-        budget_s: 1100,
+        budget_s: 1600,
         kubernetes: Some("1.36.8 1.37.3"),
-        about: "under load: 1.36 becomes 1.37 and etcd 3.6 becomes 3.7, old API servers proxy a new resource; then a backup and a replacement",
+        about: "under load: 1.36 becomes 1.37 and etcd 3.6 becomes 3.7, old API servers proxy a new resource, the last member joins again; then a backup",
         run: upgrade_etcd::run,
     },
     Case {
@@ -179,6 +179,14 @@ pub const CASES: &[Case] = &[
         kubernetes: Some("1.35.4 1.35.12"),
         about: "under load at a shared address: official components are upgraded, once the repository has the new packages",
         run: upgrade_packages::run,
+    },
+    Case {
+        name: "upgrade-repository",
+        full: true,
+        budget_s: 600,
+        kubernetes: Some("1.35.4 1.35.12"),
+        about: "one control-plane node and a worker with `source: packages` are upgraded to the version that the cluster file names",
+        run: upgrade_packages::from_one_repository,
     },
     Case {
         name: "restore",

@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use crate::{
     apt_repository::{
-        CONTAINERD_UNIT, Content, Key, POOL, Package, START_CONTAINERD, as_only_source,
-        of_kubernetes, publish, publish_suite,
+        CONTAINERD_UNIT, Content, Key, POOL, Package, START_CONTAINERD, add_release,
+        as_only_source, of_kubernetes, publish, publish_suite,
     },
     file_server::FileServer,
     stage::Stage,
@@ -78,12 +78,7 @@ impl OfficialRepositories {
     /// Publishes the packages of a later patch release, and returns their version.
     pub fn add(&self, bundle: &Path, release: &str) -> Result<String> {
         let (folder, owner, makers) = &self.kubernetes;
-        let version = format!("{release}-1.1");
-        for package in of_kubernetes(bundle, &version)? {
-            package.build(makers, &folder.join(POOL))?;
-        }
-        publish(folder, owner, "now")?;
-        Ok(version)
+        add_release(folder, owner, makers, bundle, release)
     }
 }
 

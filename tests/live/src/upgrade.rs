@@ -12,7 +12,7 @@ use crate::{
     stage::{Stage, said, tail},
 };
 
-const NEW: &str = "1.36.3";
+const NEW: &str = "1.36.8";
 
 /// A feature gate that the old version knows, and the new one rejects.
 const REMOVED_GATE: &str = "TopologyAwareHints";
@@ -103,6 +103,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.check_eq("it has its previous manifests", &manifests()?, &before);
     hosts.run("cp-2", &format!("ctr -n k8s.io images rm {image}"))?;
 
+    parts.push(("rollback of an add-on", load.now()));
+    roll_back_dns(stage, &hosts, &upgrade)?;
+
     parts.push(("the other nodes", load.now()));
     hosts.run(
         "w-1",
@@ -143,6 +146,31 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     upgraded(stage, &hosts, &file)?;
     // A new node is compared with the upgraded ones before it joins.
     stage.succeed(&["replace", "cp-3", "--yes", "-f", &file])?;
+    Ok(())
+}
+
+/// Runs the upgrade with an image of CoreDNS that never becomes ready, and repairs that image.
+fn roll_back_dns(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<()> {
+    let new = stage.with_bundle(NEW, |stage| Ok(stage.image("coredns")?.to_owned()))?;
+    let (tag, pause) = ("ctr -n k8s.io images tag --force", stage.image("pause")?);
+    for node in NODES {
+        hosts.run(
+            node,
+            &format!("{tag} {new} {new}-kept; {tag} {pause} {new}"),
+        )?;
+    }
+    let dns = format!("{KUBECTL} -n kube-system get deployment coredns");
+    let image = format!("{dns} -o jsonpath={{.spec.template.spec.containers[0].image}}");
+    let before = hosts.run("cp-1", &image)?;
+    stops(stage, upgrade, &[&format!("it has {before} again")])?;
+    let after = hosts.run("cp-1", &image)?;
+    stage.check_eq("CoreDNS has its previous image", &after, &before);
+    stage.wait("all its pods are ready", Duration::from_secs(120), |_| {
+        hosts.holds("cp-1", &format!("{dns} | grep -E ' 2/2 +2 +2 '"))
+    });
+    for node in NODES {
+        hosts.run(node, &format!("{tag} {new}-kept {new}"))?;
+    }
     Ok(())
 }
 

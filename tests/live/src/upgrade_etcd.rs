@@ -1,8 +1,13 @@
 //! Upgrades that take etcd to its next minor version, with the mixed version proxy: from 1.36 ([`run`]), and from 1.35 ([`two_minors`]).
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{
+    fs,
+    process::{Child, Stdio},
+    time::Duration,
+};
 
 use anyhow::Result;
+use quorate_testkit::conform::Happened;
 
 use crate::{
     bare::Bare,
@@ -18,6 +23,9 @@ const NAME: &str = "live-upgrade-etcd";
 const NEW: &str = "1.37.3";
 const BETWEEN: &str = "1.36.8";
 const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+
+/// The output of a command that runs in the background.
+const LOG: &str = "upgrade.log";
 
 /// Only the new version serves it.
 const NEW_RESOURCE: &str = "/apis/storagemigration.k8s.io/v1/storageversionmigrations";
@@ -77,8 +85,20 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     etcd_is(stage, &hosts, "cp-1", "3.7", "3.6");
     etcd_is(stage, &hosts, "cp-2", "3.6", "3.6");
 
-    parts.push(("the other nodes", load.now()));
+    parts.push(("the last node fails", load.now()));
+    let before = members(&hosts, "cp-1")?;
+    lose_last_member(stage, &hosts, &upgrade)?;
+
+    parts.push(("it joins again; the kubelets", load.now()));
     stage.succeed(&upgrade)?;
+    let after = members(&hosts, "cp-1")?;
+    let new = after.difference(&before);
+    let new = new.map(|member| (member.name.as_str(), member.learner));
+    stage.check_eq(
+        "cp-3 is the only new one of three members, and votes",
+        &(after.len(), new.collect::<Vec<_>>()),
+        &(3, vec![("cp-3", false)]),
+    );
     load.finish(stage, &parts)?;
     for node in NODES {
         etcd_is(stage, &hosts, node, "3.7", "3.7");
@@ -95,8 +115,6 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let verify = ["backup", "verify", &backup, "--restore"];
     stage.succeed(&[&verify[..], &["--etcd-dir", &programs]].concat())?;
 
-    stage.succeed(&["replace", "cp-3", "--yes", "-f", &file])?;
-    etcd_is(stage, &hosts, "cp-3", "3.7", "3.7");
     stage.check(
         "the new node has the proxy",
         hosts.holds(
@@ -161,10 +179,7 @@ fn roll_back_etcd(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<(
     let before = members(hosts, "cp-1")?;
     let image = format!("quorate.local/kube-scheduler:v{NEW}");
     let pause = stage.with_bundle(NEW, |stage| Ok(stage.image("pause")?.to_owned()))?;
-    let log = stage.directory.join("upgrade.log");
-    let mut command = stage.command(upgrade);
-    command.stdout(Stdio::null());
-    let mut process = command.stderr(fs::File::create(&log)?).spawn()?;
+    let mut process = start(stage, upgrade)?;
     let breaks = format!("ctr -n k8s.io images tag --force {pause} {image}");
     for (what, condition) in [
         (
@@ -183,22 +198,59 @@ fn roll_back_etcd(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<(
         });
     }
     etcd_is(stage, hosts, "cp-2", "3.7", "3.6");
-    if !stage.wait("the command ends", LEG_WITHIN, |_| {
-        !matches!(process.try_wait(), Ok(None))
-    }) {
-        process.kill()?;
-    }
-    let (status, text) = (process.wait()?, tail(&fs::read_to_string(log)?, 14));
-    stage.say(&text);
-    stage.check(
-        "it stops, and has rolled cp-2 back",
-        !status.success() && text.contains("the previous version is healthy"),
-    );
+    fails_with(stage, process, "the previous version is healthy")?;
     etcd_is(stage, hosts, "cp-1", "3.7", "3.6");
     etcd_is(stage, hosts, "cp-2", "3.6", "3.6");
     let after = members(hosts, "cp-2")?;
     stage.check_eq("etcd has the same members", &after, &before);
     hosts.run("cp-2", &format!("ctr -n k8s.io images rm {image}"))?;
+    Ok(())
+}
+
+/// Runs the upgrade, and breaks the scheduler's image on cp-3 and then its new etcd. The previous etcd is too old for the cluster by then.
+fn lose_last_member(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<()> {
+    let image = format!("quorate.local/kube-scheduler:v{NEW}");
+    let pause = stage.image("pause")?;
+    hosts.run(
+        "cp-3",
+        &format!("ctr -n k8s.io images tag --force {pause} {image}"),
+    )?;
+    let process = start(stage, upgrade)?;
+    let has_it = "grep -q etcd:3.7 /etc/kubernetes/manifests/etcd.yaml || { sleep 2; false; }";
+    stage.wait("cp-3 gets etcd 3.7", LEG_WITHIN, |_| {
+        hosts.holds("cp-3", has_it)
+    });
+    etcd_is(stage, hosts, "cp-3", "3.7", "3.7");
+    hosts.run("cp-3", "sed 's/^    - etcd$/&\\n    - --unknown/' /etc/kubernetes/manifests/etcd.yaml >/etc/kubernetes/edited; mv /etc/kubernetes/edited /etc/kubernetes/manifests/etcd.yaml")?;
+    fails_with(stage, process, "joins it again as a learner")?;
+    stage.tell(NAME, Happened::RollbackFailed("cp-3".parse()?));
+    stage.check(
+        "etcd 3.6 has refused the data",
+        hosts.holds("cp-3", "grep -rE 'invalid downgrade|storage schema|storage version' /var/log/pods/kube-system_etcd-*"),
+    );
+    hosts.run("cp-3", &format!("ctr -n k8s.io images rm {image}"))?;
+    Ok(())
+}
+
+/// Starts a command in the background.
+fn start(stage: &mut Stage, command: &[&str]) -> Result<Child> {
+    let log = fs::File::create(stage.directory.join(LOG))?;
+    let mut command = stage.command(command);
+    Ok(command.stdout(Stdio::null()).stderr(log).spawn()?)
+}
+
+/// Waits for a command of [`start`], which has to fail with these words.
+fn fails_with(stage: &mut Stage, mut process: Child, words: &str) -> Result<()> {
+    if !stage.wait("the command ends", LEG_WITHIN, |_| {
+        !matches!(process.try_wait(), Ok(None))
+    }) {
+        process.kill()?;
+    }
+    let status = process.wait()?;
+    let text = tail(&fs::read_to_string(stage.directory.join(LOG))?, 14);
+    stage.say(&text);
+    let what = format!("it stops with `{words}`");
+    stage.check(&what, !status.success() && text.contains(words));
     Ok(())
 }
 

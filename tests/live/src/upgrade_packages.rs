@@ -1,10 +1,12 @@
-//! A cluster with official components and a shared address gets a patch release under load: packages from a repository, and images from a registry.
+//! Patch upgrades from apt repositories: of official components at a shared address under load ([`run`]), and with `source: packages`
+//! ([`from_one_repository`]).
 
 use std::{fs, net::SocketAddr};
 
 use anyhow::Result;
 
 use crate::{
+    apt_repository::{KEY, Repositories},
     bare::Bare,
     conversion::pinned,
     load::{Load, NAMESPACE},
@@ -12,11 +14,11 @@ use crate::{
     official_repository::OfficialRepositories,
     registry::Registry,
     stage::Stage,
-    upgrade::{is_complete, stops},
+    upgrade::{KUBECTL, is_complete, name_version, stops},
     upgrade_patch::{NEW, check_version, stage_only},
 };
 
-/// Runs this case.
+/// Runs the case `upgrade-packages`.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, &format!("{NETWORK}0/24"), &HOSTS)?;
     let names = HOSTS.map(|(host, _)| host);
@@ -47,6 +49,57 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     load.finish(stage, &parts)?;
 
     check_version(stage, &hosts, names.len(), NEW)?;
+    has_packages(stage, &hosts, &names, &version)?;
+    is_complete(stage, file)
+}
+
+/// Runs the case `upgrade-repository`.
+pub fn from_one_repository(stage: &mut Stage) -> Result<()> {
+    let names = ["cp-1", "w-1"];
+    let subnet = format!("{NETWORK}0/24");
+    let hosts = Bare::make(stage, NAME, &subnet, &[("cp-1", 11), ("w-1", 101)])?;
+    let place = stage.directory.join("repositories");
+    let repositories = Repositories::make(stage, &place, GATEWAY.into())?;
+    for host in names {
+        hosts.run(host, &repositories.distribution())?;
+    }
+    let text = format!(
+        "apiVersion: quorate/v1\nname: {NAME}\nbackups: false\n\
+         endpoint: {{ host: {NETWORK}11, balancer: {{ kind: external }} }}\n\
+         controlPlane: {{ hosts: [{{ name: cp-1, address: {NETWORK}11 }}] }}\n\
+         workers: {{ hosts: [{{ name: w-1, address: {NETWORK}101 }}] }}\n\
+         provider: {{ kind: ssh, user: root, identity: {} }}\n\
+         kubernetes: {}\n\
+         components:\n  source: packages\n  repository: {}\n  key: {KEY}\n  version: {}\n  path: {}\n",
+        hosts.identity("cp-1")?.display(),
+        stage.kubernetes(),
+        repositories.address(),
+        repositories.version,
+        stage.bundle.display()
+    );
+    let file = &stage.directory.join("cluster.yaml").display().to_string();
+    fs::write(file, text)?;
+    pinned(stage, &hosts, file, &names)?;
+    stage.succeed(&["apply", "--yes", "-f", file])?;
+
+    name_version(stage, file, NEW)?;
+    let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", file];
+    stops(stage, &upgrade, &["refused[upgrade-blocked]", "kubeadm"])?;
+    let version = repositories.add(&stage.bundle.with_file_name(NEW), NEW)?;
+    stage.succeed(&upgrade)?;
+
+    let ready = format!("{KUBECTL} get nodes | grep -c ' Ready .*v{NEW}$' | grep -x 2");
+    stage.check(
+        "both nodes accept pods, with the new kubelet",
+        hosts.holds("cp-1", &ready),
+    );
+    let served = format!("{KUBECTL} get --raw /version | grep v{NEW}");
+    stage.check("the API server is new", hosts.holds("cp-1", &served));
+    has_packages(stage, &hosts, &names, &version)?;
+    is_complete(stage, file)
+}
+
+fn has_packages(stage: &mut Stage, hosts: &Bare, names: &[&str], version: &str) -> Result<()> {
     for host in names {
         let list = "dpkg-query --show --showformat='${db:Status-Abbrev}${Version}\\n' kubeadm kubectl kubelet";
         stage.check_eq(
@@ -55,5 +108,5 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             &format!("hi {version}\n").repeat(3).trim(),
         );
     }
-    is_complete(stage, file)
+    Ok(())
 }

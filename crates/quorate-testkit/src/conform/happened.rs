@@ -14,6 +14,8 @@ pub enum Happened {
     CutOff(NodeName),
     /// A machine lost power, and stays off.
     PoweredOff(NodeName),
+    /// The upgrade of a control-plane node has failed, and etcd did not start after the rollback.
+    RollbackFailed(NodeName),
     /// All machines are connected again.
     Healed,
     /// An operator changed the cluster manually, with tools that write no journal. Its state is unknown from then on.
@@ -43,6 +45,10 @@ impl Happened {
             Self::PoweredOff(node) => {
                 left.in_hand.retain(|step| !on(step, node));
                 each(&mut left.worlds, |world| world.power_off(node));
+            }
+            Self::RollbackFailed(node) => {
+                left.in_hand.retain(|step| !on(step, node));
+                each(&mut left.worlds, |world| world.fail_rollback(node));
             }
             Self::Healed => each(&mut left.worlds, |world| {
                 let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();
