@@ -12,8 +12,10 @@ use super::{
     situation,
 };
 use crate::{
-    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal,
+    Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal, Spec,
+    kubeadm::Peer,
     observation::{StaticPod, UpgradePart},
+    quorum::Quorum,
     state,
     step::Reason,
     version::Version,
@@ -251,6 +253,21 @@ fn versions(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<()
     Ok(())
 }
 
+/// etcd raises its cluster version only when every member runs the new one, and the upgrade would never reach a member that the file does not name.
+fn leftover_members(spec: &Spec, quorum: &Quorum, draft: &mut Draft) {
+    let peers = spec.peers();
+    let Some(first) = peers.first() else { return };
+    for (id, member) in &quorum.members {
+        let mut urls = peers.iter().map(Peer::peer_url);
+        if !urls.any(|url| member.peer_urls.contains(&url)) {
+            let reason = format!(
+                "etcd has the member {id}, which the cluster file does not name: add its node to the file, or remove it"
+            );
+            block(draft, &first.name, reason);
+        }
+    }
+}
+
 /// An upgrade only begins in a healthy cluster: a node that fails afterwards has failed because of it.
 fn health(convergence: &Convergence<'_>, draft: &mut Draft) -> Result<(), Refusal> {
     let Convergence {
@@ -263,6 +280,7 @@ fn health(convergence: &Convergence<'_>, draft: &mut Draft) -> Result<(), Refusa
     let api = seen
         .api()?
         .ok_or_else(|| Missing::not_looked("the cluster's API"))?;
+    leftover_members(spec, &quorum, draft);
     for node in spec.control_plane.keys().chain(spec.workers.keys()) {
         let facts = seen.host(node)?;
         if facts.mark.get()?.is_none() {
