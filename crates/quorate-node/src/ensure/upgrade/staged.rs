@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     durable,
-    ensure::{Act, Work, components, node_api, packages},
+    ensure::{Act, Work, components, node_api, own_node, packages},
     error::ActionError,
     facts::{CONTAINERD, Installed, maintenance::UPGRADE},
     kubeadm::Kubeadm,
@@ -41,6 +41,7 @@ impl Act for state::UpgradeStaged {
             judge(work, found)?;
         }
         let client = node_api(work).await?;
+        serves(work).await?;
         let config = configuration::read(&client).await?;
         staged.images = wanted_images(self, work, &config, installed.is_some()).await?;
 
@@ -82,6 +83,7 @@ impl Act for state::UpgradeStaged {
             if has_images {
                 checks::control_plane(work, &staged, &mut found).await?;
             }
+            serves(work).await?;
             checks::removed_apis(&client, target, &mut found).await?;
             // All nodes would find the same.
             if intent.spec.control_plane.keys().next() == Some(work.node) {
@@ -104,6 +106,14 @@ impl Act for state::UpgradeStaged {
         };
         Ok(durable::write_json(&paths.state(UPGRADE), &record)?)
     }
+}
+
+/// Waits until the API lets this host read its Node. Copying a bundle or importing images can starve an API server until the kubelet restarts it, and a
+/// starting one answers `403 Forbidden` until it has read its RBAC rules.
+async fn serves(work: &Work<'_>) -> Result<(), ActionError> {
+    work.wait_for("the API", super::HEALTHY_WITHIN, || own_node(work))
+        .await
+        .map(drop)
 }
 
 /// Refuses with all findings at once.
