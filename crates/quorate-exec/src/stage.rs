@@ -537,7 +537,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
 
 fn late(step: &Step, within: Duration, seen: &str) -> String {
     format!(
-        "expected that the {} within {} s, seen: {seen}",
+        "expected that {} within {} s, seen: {seen}",
         step.ensure,
         within.as_secs()
     )

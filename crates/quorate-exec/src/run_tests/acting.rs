@@ -255,7 +255,7 @@ async fn an_end_state_that_does_not_show_is_told_with_what_was_seen() {
     };
     assert_eq!(
         error,
-        "expected that the empty-data guard is in place within 60 s, seen: member marker: expected present, seen missing"
+        "expected that empty-data guard is in place within 60 s, seen: member marker: expected present, seen missing"
     );
     assert!(begun.elapsed() >= Duration::from_secs(60));
     // Progress messages show what the run waits for.
