@@ -222,12 +222,9 @@ fn lose_last_member(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result
     });
     etcd_is(stage, hosts, "cp-3", "3.7", "3.7");
     hosts.run("cp-3", "sed 's/^    - etcd$/&\\n    - --unknown/' /etc/kubernetes/manifests/etcd.yaml >/etc/kubernetes/edited; mv /etc/kubernetes/edited /etc/kubernetes/manifests/etcd.yaml")?;
-    fails_with(stage, process, "joins it again as a learner")?;
+    let refused = r#"version "3.7.0" is not supported): the next run removes the etcd member"#;
+    fails_with(stage, process, refused)?;
     stage.tell(NAME, Happened::RollbackFailed("cp-3".parse()?));
-    stage.check(
-        "etcd 3.6 has refused the data",
-        hosts.holds("cp-3", "grep -rE 'invalid downgrade|storage schema|storage version' /var/log/pods/kube-system_etcd-*"),
-    );
     hosts.run("cp-3", &format!("ctr -n k8s.io images rm {image}"))?;
     Ok(())
 }

@@ -57,7 +57,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 pub fn from_one_repository(stage: &mut Stage) -> Result<()> {
     let names = ["cp-1", "w-1"];
     let subnet = format!("{NETWORK}0/24");
-    let hosts = Bare::make(stage, NAME, &subnet, &[("cp-1", 11), ("w-1", 101)])?;
+    let all = [("cp-1", 11), ("w-1", 101), ("lb-1", 201)];
+    let hosts = Bare::make(stage, NAME, &subnet, &all)?;
     let place = stage.directory.join("repositories");
     let repositories = Repositories::make(stage, &place, GATEWAY.into())?;
     for host in names {
@@ -65,7 +66,7 @@ pub fn from_one_repository(stage: &mut Stage) -> Result<()> {
     }
     let text = format!(
         "apiVersion: quorate/v1\nname: {NAME}\nbackups: false\n\
-         endpoint: {{ host: {NETWORK}11, balancer: {{ kind: external }} }}\n\
+         endpoint: {{ host: {NETWORK}201, balancer: {{ hosts: [{{ name: lb-1, address: {NETWORK}201 }}] }} }}\n\
          controlPlane: {{ hosts: [{{ name: cp-1, address: {NETWORK}11 }}] }}\n\
          workers: {{ hosts: [{{ name: w-1, address: {NETWORK}101 }}] }}\n\
          provider: {{ kind: ssh, user: root, identity: {} }}\n\
@@ -79,7 +80,7 @@ pub fn from_one_repository(stage: &mut Stage) -> Result<()> {
     );
     let file = &stage.directory.join("cluster.yaml").display().to_string();
     fs::write(file, text)?;
-    pinned(stage, &hosts, file, &names)?;
+    pinned(stage, &hosts, file, &all.map(|(host, _)| host))?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
 
     name_version(stage, file, NEW)?;
