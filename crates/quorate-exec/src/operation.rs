@@ -188,6 +188,7 @@ pub async fn dns_spread<H: Hosts, I: Infra>(
     let mut intent = intent.clone();
     intent.goal = Goal::Converge;
     intent.removed_from_spec.clear();
+    intent.removed_workers.clear();
     intent.spec.backups = None;
     let mut silent = |_: &[Waiting], _: Duration| {};
     let planned = Planned::new(world, &intent, &mut silent).await;

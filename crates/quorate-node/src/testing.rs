@@ -125,6 +125,7 @@ pub(crate) fn intent() -> Intent {
         goal: Goal::Converge,
         accepted: [].into(),
         removed_from_spec: [].into(),
+        removed_workers: [].into(),
         own_recipients: Vec::new(),
         whole: None,
     }

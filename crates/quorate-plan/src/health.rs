@@ -43,7 +43,7 @@ impl Goal {
     /// goal does not matter. If a host reports that a replacement of this node is already running, that one is continued.
     ///
     /// # Errors
-    /// [`Missing`] if etcd's members are unknown.
+    /// [`Missing`] if etcd's members are unknown, or the Node of a worker.
     pub fn replace(
         intent: &Intent,
         node: NodeName,
@@ -65,7 +65,18 @@ impl Goal {
         }
         let quorum = Quorum::of(seen)?.ok_or_else(|| Missing::not_looked("a running etcd"))?;
         let member = member_of(intent, &quorum, &node);
-        Ok(Self::Replace { node, with, member })
+        let mut uid = None;
+        if with.is_none() && intent.spec.workers.contains_key(&node) {
+            let api = seen.api()?;
+            let api = api.ok_or_else(|| Missing::not_looked("the cluster's API"))?;
+            uid = api.nodes.get()?.get(&node).map(|object| object.uid.clone());
+        }
+        Ok(Self::Replace {
+            node,
+            with,
+            member,
+            uid,
+        })
     }
 }
 

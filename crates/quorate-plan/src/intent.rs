@@ -42,6 +42,9 @@ pub struct Intent {
     /// is never taken from this list.
     #[serde(rename = "retired")]
     pub removed_from_spec: BTreeMap<NodeName, Machine>,
+    /// The same for workers. Only `apply` and `replace` have any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed_workers: BTreeMap<NodeName, Machine>,
     /// The age recipients of the operator's own key. Backups use them if neither the cluster file nor the nodes name any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_recipients: Vec<String>,
@@ -59,6 +62,7 @@ impl Intent {
             .chain(
                 self.removed_from_spec
                     .iter()
+                    .chain(&self.removed_workers)
                     .filter(|(node, _)| self.spec.machine(node).is_none())
                     .map(|(node, machine)| (node, machine, None)),
             )
@@ -82,6 +86,7 @@ impl Intent {
             goal,
             accepted,
             removed_from_spec: _,
+            removed_workers: _,
             own_recipients: _,
             whole: _,
         } = self;
@@ -104,6 +109,7 @@ impl Intent {
             goal,
             accepted,
             removed_from_spec,
+            removed_workers: _,
             own_recipients,
             whole: _,
         } = self;
@@ -147,6 +153,7 @@ impl Intent {
             goal,
             accepted: accepted.clone(),
             removed_from_spec: removed_from_spec.clone(),
+            removed_workers: BTreeMap::new(),
             own_recipients: own_recipients.clone(),
             whole: Some(self.digest()),
         }
@@ -157,6 +164,7 @@ impl Intent {
         self.spec
             .machine(node)
             .or_else(|| self.removed_from_spec.get(node))
+            .or_else(|| self.removed_workers.get(node))
     }
 }
 
@@ -177,17 +185,20 @@ pub struct BundleRef {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Goal {
-    /// The cluster matches its file: missing control-plane nodes join, and members that the file no longer names are removed.
+    /// The cluster matches its file: missing control-plane nodes join, and members and workers that the file no longer names are removed.
     Converge,
-    /// One control-plane node is replaced, and nothing else is changed. [`Goal::replace`] creates this, because it looks up the member.
+    /// One node is replaced, and nothing else is changed. [`Goal::replace`] creates this, because it looks up the member.
     Replace {
-        /// The control-plane node to replace.
+        /// The node to replace.
         node: NodeName,
         /// The new host. The file names it, and no longer names `node`. `None`: the same host joins again after a reset.
         with: Option<NodeName>,
         /// The member to remove. Without its ID, the old and the new member of the same host could not be distinguished. `None`: the host has no
         /// member any more.
         member: Option<MemberId>,
+        /// The UID of the Node to delete, for the same reason, if a worker joins again.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        uid: Option<String>,
     },
     /// One member that the file no longer names is removed, and nothing else is changed.
     Remove {

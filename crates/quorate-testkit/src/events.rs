@@ -385,6 +385,7 @@ fn leave_behind(world: &mut World, words: &[&str]) {
                 kubelet: "1.35.4".into(),
                 addresses: [address(at)].into(),
                 heartbeat: None,
+                uid: String::new(),
             };
             kube.nodes.insert(node(name), object);
             kube.silent_since.insert(node(name), since);

@@ -248,6 +248,7 @@ pub fn intent(spec: Spec) -> Intent {
         goal: Goal::Converge,
         accepted: BTreeSet::new(),
         removed_from_spec: BTreeMap::new(),
+        removed_workers: [].into(),
         own_recipients: Vec::new(),
         whole: None,
     }

@@ -273,6 +273,7 @@ impl ClusterFile {
             bundle,
             binary: own_binary()?.hash().to_owned(),
             removed_from_spec: Known::read(&self.state())?.removed_from_spec(&self.spec, &goal),
+            removed_workers: [].into(),
             own_recipients: self.own_recipients()?,
             goal,
             accepted: BTreeSet::from_iter(accepted.iter().cloned()),
@@ -342,6 +343,7 @@ impl ClusterFile {
             accepted: BTreeSet::new(),
             removed_from_spec: Known::read(&self.state())?
                 .removed_from_spec(&self.spec, &Goal::Converge),
+            removed_workers: [].into(),
             own_recipients: Vec::new(),
             whole: None,
         })

@@ -3,7 +3,11 @@
 //!
 //! This only stores how to connect. Whether a host is a member or was reset is observed on the hosts.
 
-use std::{collections::BTreeMap, fs, io::ErrorKind};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::ErrorKind,
+};
 
 use quorate_base::file;
 use quorate_plan::{
@@ -28,9 +32,11 @@ pub struct Known {
     kind: String,
     #[serde(rename = "masters")]
     control_plane_nodes: BTreeMap<NodeName, KnownNode>,
-    /// Only `remove` uses them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     workers: BTreeMap<NodeName, Machine>,
+    /// Workers that `apply` could not remove. Only commands that name them observe them again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    skipped_workers: BTreeSet<NodeName>,
 }
 
 /// A control-plane node and how to connect to it.
@@ -51,6 +57,7 @@ impl Default for Known {
             kind: KIND.into(),
             control_plane_nodes: BTreeMap::new(),
             workers: BTreeMap::new(),
+            skipped_workers: BTreeSet::new(),
         }
     }
 }
@@ -151,6 +158,19 @@ impl Known {
             .collect()
     }
 
+    /// The workers that have left the cluster file, and that this goal removes.
+    fn removed_workers(&self, spec: &Spec, goal: &Goal) -> BTreeMap<NodeName, Machine> {
+        let is_meant = |node: &NodeName| match goal {
+            Goal::Replace { node: named, .. } => named == node,
+            goal => *goal == Goal::Converge && !self.skipped_workers.contains(node),
+        };
+        let mut workers = self.workers.clone();
+        workers.retain(|node, machine| {
+            is_meant(node) && spec.machine(node).is_none() && !has_address(spec, machine)
+        });
+        workers
+    }
+
     /// Records all control-plane nodes of an intent before a run, so that they remain known whatever happens.
     pub fn begin(&mut self, intent: &Intent) {
         for (node, machine, role) in intent.machines() {
@@ -158,11 +178,12 @@ impl Known {
                 Some(Role::ControlPlane) => {
                     let machine = machine.clone();
                     let left = false;
-                    self.workers.remove(node);
+                    self.forget_worker(node);
                     self.control_plane_nodes
                         .insert(node.clone(), KnownNode { machine, left });
                 }
-                None if self.workers.contains_key(node) => {}
+                None if self.workers.contains_key(node)
+                    || intent.removed_workers.contains_key(node) => {}
                 None => {
                     let machine = machine.clone();
                     self.control_plane_nodes
@@ -174,6 +195,7 @@ impl Known {
                 }
                 Some(Role::Worker) => {
                     self.workers.insert(node.clone(), machine.clone());
+                    self.skipped_workers.remove(node);
                 }
                 Some(Role::Balancer) => {}
             }
@@ -184,7 +206,16 @@ impl Known {
     /// did not respond.
     pub fn end(&mut self, intent: &Intent, seen: &Observation) {
         if let Goal::Remove { node } = &intent.goal {
-            self.workers.remove(node);
+            self.forget_worker(node);
+        }
+        for node in intent.removed_workers.keys() {
+            let nodes = seen.api().ok().flatten().map(|api| api.nodes.get());
+            let Some(Ok(nodes)) = nodes else { break };
+            if nodes.contains_key(node) || matches!(last(seen, node), Last::Marked) {
+                self.skipped_workers.insert(node.clone());
+            } else {
+                self.forget_worker(node);
+            }
         }
         self.control_plane_nodes.retain(|node, control_plane_node| {
             if intent.spec.control_plane.contains_key(node) {
@@ -227,6 +258,11 @@ impl Known {
         });
     }
 
+    fn forget_worker(&mut self, node: &NodeName) {
+        self.workers.remove(node);
+        self.skipped_workers.remove(node);
+    }
+
     /// Nodes that were removed from the cluster without a reset, because they did not respond.
     pub fn left(&self) -> impl Iterator<Item = &NodeName> {
         let left = self
@@ -235,6 +271,16 @@ impl Known {
             .filter(|(_, control_plane_node)| control_plane_node.left);
         left.map(|(node, _)| node)
     }
+}
+
+/// Adds the workers that have left the cluster file to an intent of `apply` or `replace`.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn add_removed_workers(cluster: &ClusterFile, intent: &mut Intent) -> Result<(), Failure> {
+    let known = Known::read(&cluster.state())?;
+    intent.removed_workers = known.removed_workers(&intent.spec, &intent.goal);
+    Ok(())
 }
 
 /// Records how to connect to the control-plane nodes of an operation before it starts.
@@ -265,6 +311,12 @@ pub fn forget_reset(
     known.end(intent, seen);
     if known != before {
         known.write(&state)?;
+    }
+    for node in known.skipped_workers.difference(&before.skipped_workers) {
+        console.warn(format!(
+            "{node} has left the cluster file, but could not be removed safely: run `quorate remove {node} -f {}`",
+            cluster.path.display()
+        ));
     }
     for node in known
         .left()
@@ -352,6 +404,7 @@ mod tests {
             binary: String::new(),
             goal,
             accepted: [].into(),
+            removed_workers: [].into(),
             own_recipients: Vec::new(),
             whole: None,
         }

@@ -7,7 +7,7 @@ use crate::{
     convert_outside, convert_retire, convert_terraform, convert_ways, dnf, drills, earlier_release,
     existing, external_ca, guard, initial_members, killed, kin, newcomer, offsite, ordinary,
     readme, reboot, restore, restore_encrypted, restore_five, settings, shared_address, ssh_serial,
-    tune, upgrade, upgrade_converted, upgrade_etcd, upgrade_packages, upgrade_patch,
+    tune, upgrade, upgrade_converted, upgrade_etcd, upgrade_packages, upgrade_patch, workers,
 };
 
 /// All cases. `list` prints them for xtask: name, tier, budget in seconds, Kubernetes version, description.
@@ -107,6 +107,14 @@ pub const CASES: &[Case] = &[
         kubernetes: None,
         about: "under load: all control-plane nodes and workers reboot one after the other, a command runs on nodes, etcd is defragmented, and a worker is removed",
         run: reboot::run,
+    },
+    Case {
+        name: "workers",
+        full: true,
+        budget_s: 360,
+        kubernetes: None,
+        about: "a worker is reinstalled, replaced by another host, and exchanged by apply; its pod moves each time",
+        run: workers::run,
     },
     Case {
         name: "settings",

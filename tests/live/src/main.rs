@@ -83,6 +83,7 @@ mod upgrade_converted;
 mod upgrade_etcd;
 mod upgrade_packages;
 mod upgrade_patch;
+mod workers;
 mod workload;
 
 use std::process::ExitCode;

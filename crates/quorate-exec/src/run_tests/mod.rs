@@ -47,6 +47,7 @@ pub(crate) fn intent() -> Intent {
         goal: Goal::Converge,
         accepted: BTreeSet::new(),
         removed_from_spec: BTreeMap::new(),
+        removed_workers: [].into(),
         own_recipients: Vec::new(),
         whole: None,
     }

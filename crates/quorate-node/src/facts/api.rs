@@ -308,6 +308,7 @@ fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
         .as_str()
         .unwrap_or_default();
     let node = Node {
+        uid: shown::line(object["metadata"]["uid"].as_str().unwrap_or_default()),
         ready: ready.is_some_and(|condition| condition["status"] == "True"),
         reason: shown::line(message),
         pressures: list(&status["conditions"])

@@ -208,6 +208,9 @@ impl ApiView {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Node {
+    /// Distinguishes it from an earlier Node with the same name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub uid: String,
     /// Its Ready condition is `True`.
     pub ready: bool,
     /// Why it is not ready, by the message of the condition.

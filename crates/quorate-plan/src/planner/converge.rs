@@ -15,7 +15,7 @@ mod target;
 
 use std::collections::BTreeSet;
 
-use super::{backups, draft::Draft, preflight, situation};
+use super::{backups, draft::Draft, preflight, remove_worker, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
     change::Change,
@@ -226,6 +226,9 @@ impl<'a> Convergence<'a> {
         }
         self.inherit_backups(draft, self.spec.control_plane.keys());
         self.workers(draft, &first);
+        if self.bootstrap.is_none() {
+            remove_worker::add_all(self, draft, &first)?;
+        }
         self.renew(draft);
         renewing::clean_up(self.seen, self.spec, draft);
         self.spread_dns(draft, &first);
@@ -539,11 +542,12 @@ impl<'a> Convergence<'a> {
         Ok(())
     }
 
-    fn workers(&self, draft: &mut Draft, first: &NodeName) {
+    pub(super) fn workers(&self, draft: &mut Draft, first: &NodeName) {
         let steps: Vec<Step> = self
             .spec
             .workers
             .keys()
+            .filter(|node| self.meant(node))
             .map(|node| {
                 let worker = HostState::Worker(state::Worker {
                     settings: ClusterSettings {

@@ -26,6 +26,15 @@ pub(super) struct Draft {
 }
 
 impl Draft {
+    /// The plan that `fill` drafts, or its refusal.
+    pub(super) fn of(fill: impl FnOnce(&mut Self) -> Result<(), Refusal>) -> Planning {
+        let mut draft = Self::default();
+        if let Err(refusal) = fill(&mut draft) {
+            draft.refuse(refusal);
+        }
+        draft.finish()
+    }
+
     /// Adds the steps of a stage that are not reached yet.
     ///
     /// If the status of a step is unknown, the step stays in the plan while an earlier step is not reached, because that one may make the status

@@ -20,6 +20,7 @@ mod remove;
 mod remove_worker;
 mod repair;
 mod replace;
+mod replace_worker;
 mod restore;
 mod rolling;
 mod situation;
@@ -51,7 +52,18 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
     }
     let mut planning = match &intent.goal {
         Goal::Converge => converge::plan(intent, seen),
-        Goal::Replace { node, with, member } => match with {
+        Goal::Replace {
+            node,
+            with,
+            member,
+            uid,
+        } => match with {
+            Some(with) if intent.spec.workers.contains_key(with) => {
+                Draft::of(|draft| replace_worker::by_another(intent, seen, node, with, draft))
+            }
+            None if intent.spec.workers.contains_key(node) => Draft::of(|draft| {
+                replace_worker::in_place(intent, seen, node, uid.as_deref(), draft)
+            }),
             Some(with) => replace::by_another(intent, seen, node, with),
             None => replace::in_place(intent, seen, node, *member),
         },

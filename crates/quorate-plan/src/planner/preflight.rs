@@ -79,7 +79,7 @@ pub(super) fn refusals_of(
     found
 }
 
-/// The refusals that a control-plane node would get after the reset of its host, as far as they are known while it is a member.
+/// The refusals that a node would get after the reset of its host, as far as they are known before it.
 pub(super) fn refusals_after_reset(
     intent: &Intent,
     seen: &Observation,
@@ -98,7 +98,11 @@ pub(super) fn refusals_after_reset(
         _ => true,
     });
     let mut as_new = Vec::new();
-    if let Err(missing) = requirements(intent, seen, node, Role::ControlPlane, false, &mut as_new) {
+    let role = match intent.spec.workers.contains_key(node) {
+        true => Role::Worker,
+        false => Role::ControlPlane,
+    };
+    if let Err(missing) = requirements(intent, seen, node, role, false, &mut as_new) {
         as_new.push(missing.into());
     }
     if let Ok(Some(volume)) = facts.etcd_volume.get()

@@ -2,7 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode, remove_worker};
+use super::{
+    converge::Convergence,
+    draft::Draft,
+    leaving_node::LeavingNode,
+    remove_worker::{self, Machine},
+};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     health::member_of,
@@ -12,11 +17,7 @@ use crate::{
 };
 
 pub(super) fn plan(intent: &Intent, seen: &Observation, node: &NodeName) -> Planning {
-    let mut draft = Draft::default();
-    if let Err(refusal) = draft_removal(intent, seen, node, &mut draft) {
-        draft.refuse(refusal);
-    }
-    draft.finish()
+    Draft::of(|draft| draft_removal(intent, seen, node, draft))
 }
 
 fn draft_removal(
@@ -41,7 +42,7 @@ fn draft_removal(
         && !object.control_plane
         && !remove_worker::has_etcd_data(seen, node)
     {
-        return remove_worker::add(&convergence, draft, &first, node, object);
+        return remove_worker::add(&convergence, draft, &first, node, object, Machine::Stops);
     }
     let leaving_nodes = match member {
         Some((id, member)) => {

@@ -22,11 +22,7 @@ pub(super) fn by_another(
     node: &NodeName,
     with: &NodeName,
 ) -> Planning {
-    let mut draft = Draft::default();
-    if let Err(refusal) = draft_exchange(intent, seen, node, with, &mut draft) {
-        draft.refuse(refusal);
-    }
-    draft.finish()
+    Draft::of(|draft| draft_exchange(intent, seen, node, with, draft))
 }
 
 fn draft_exchange(
@@ -98,11 +94,7 @@ pub(super) fn in_place(
     node: &NodeName,
     member: Option<MemberId>,
 ) -> Planning {
-    let mut draft = Draft::default();
-    if let Err(refusal) = draft_in_place(intent, seen, node, member, &mut draft) {
-        draft.refuse(refusal);
-    }
-    draft.finish()
+    Draft::of(|draft| draft_in_place(intent, seen, node, member, draft))
 }
 
 fn draft_in_place(
@@ -203,7 +195,12 @@ fn draft_in_place(
 }
 
 /// Refuses if the machine of the host that joins is frozen.
-fn is_held(intent: &Intent, seen: &Observation, node: &NodeName, draft: &mut Draft) -> bool {
+pub(super) fn is_held(
+    intent: &Intent,
+    seen: &Observation,
+    node: &NodeName,
+    draft: &mut Draft,
+) -> bool {
     for refusal in preflight::held(intent, seen) {
         if matches!(&refusal, Refusal::MachineHeld { node: held, .. } if held == node) {
             draft.refuse(refusal);
@@ -213,7 +210,7 @@ fn is_held(intent: &Intent, seen: &Observation, node: &NodeName, draft: &mut Dra
 }
 
 /// Starts the machine if it does not run. The rest is planned after that, because only then the data on it can be observed.
-fn starts(convergence: &Convergence<'_>, draft: &mut Draft, node: &NodeName) -> bool {
+pub(super) fn starts(convergence: &Convergence<'_>, draft: &mut Draft, node: &NodeName) -> bool {
     let off = match convergence.seen.infra.get(node) {
         Some(Seen::Known { value, .. }) => value.power == Power::Off,
         Some(Seen::Unknown(_)) | None => false,

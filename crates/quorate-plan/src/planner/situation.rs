@@ -209,7 +209,7 @@ pub(super) fn bootstrap(intent: &Intent, seen: &Observation) -> Result<Option<Bo
     // Reinstalled control-plane nodes are empty too. The data of their cluster may still be on a node that the file no longer names.
     let mut left = BTreeSet::new();
     for (node, _, role) in intent.machines() {
-        if role.is_none() {
+        if role.is_none() && !intent.removed_workers.contains_key(node) {
             let data = seen.host(node)?.etcd_data.get()?;
             if data.wal || data.marker.is_some() {
                 left.insert(node.to_string());

@@ -40,6 +40,7 @@ fn lease(seen: &mut Observation, seconds: u64) {
         kubelet: String::new(),
         addresses: BTreeSet::new(),
         heartbeat: Some(Duration::from_secs(seconds)),
+        uid: String::new(),
     };
     match seen.api.get_mut(&node("a")) {
         Some(Seen::Known {

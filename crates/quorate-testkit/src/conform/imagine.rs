@@ -55,6 +55,7 @@ pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
             spec,
             goal: quorate_plan::Goal::Converge,
             removed_from_spec: Default::default(),
+            removed_workers: Default::default(),
             ..intent.clone()
         };
         // Another tool has installed the components.
@@ -129,6 +130,25 @@ fn grow_old(world: &mut World, approved: &Plan) {
     }
 }
 
+/// Gives the Node that a replacement deletes the UID of its goal.
+fn name_old_node(world: &mut World, intent: &Intent, approved: &Plan) {
+    let quorate_plan::Goal::Replace {
+        node,
+        uid: Some(uid),
+        ..
+    } = &intent.goal
+    else {
+        return;
+    };
+    for step in approved.steps() {
+        if let (Ensure::Host(HostState::NodeDeleted(_)), Place::Host(on)) = (&step.ensure, &step.on)
+            && let Some(object) = world.kube_mut(on).and_then(|kube| kube.nodes.get_mut(node))
+        {
+            object.uid.clone_from(uid);
+        }
+    }
+}
+
 /// Returns the world if the planner returns this plan in it. Machines that the plan starts are off in it.
 ///
 /// # Errors
@@ -142,6 +162,7 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
         foreign::learn(&mut world, approved);
     }
     grow_old(&mut world, approved);
+    name_old_node(&mut world, intent, approved);
     world.settle();
     let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();
     for node in &nodes {
@@ -331,6 +352,7 @@ pub(super) fn bring_keepalived(world: &mut World, node: &NodeName) {
 fn know_all(world: &mut World, intent: &Intent) {
     let mut spec = intent.spec.clone();
     spec.control_plane.extend(intent.removed_from_spec.clone());
+    spec.workers.extend(intent.removed_workers.clone());
     world.know(&spec);
 }
 
@@ -353,6 +375,7 @@ fn keep_what_was_there(spec: &mut Spec, intent: &Intent, approved: &Plan) {
     }
     spec.control_plane.retain(|node, _| !comes.contains(node));
     spec.workers.retain(|node, _| !comes.contains(node));
+    spec.workers.extend(intent.removed_workers.clone());
     let goes = approved
         .steps()
         .any(|step| matches!(step.ensure, Ensure::Host(HostState::MemberRemoved(_))));

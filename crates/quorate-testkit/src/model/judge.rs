@@ -324,7 +324,9 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         .collect();
     let is_so = match &intent.goal {
         Goal::Converge => voters.iter().eq(intent.spec.control_plane.keys()),
-        Goal::Replace { node, with, member } => {
+        Goal::Replace {
+            node, with, member, ..
+        } => {
             let came = voters.contains(with.as_ref().unwrap_or(node));
             let went = member.is_none_or(|member| !cluster.members.contains_key(&member));
             came && went && (with.is_none() || !voters.contains(node))

@@ -143,6 +143,7 @@ fn replace(name: &'static str, goes: u8) -> Procedure {
         node: gone,
         with: Some(node("cp-4")),
         member: None,
+        uid: None,
     };
     procedure.intents = vec![
         Intent {
@@ -211,6 +212,7 @@ pub fn repair() -> Procedure {
         kubelet: crate::fixture::KUBERNETES.into(),
         addresses: ["10.0.0.88".parse().expect("an address")].into(),
         heartbeat: None,
+        uid: String::new(),
         pressures: [].into(),
     };
     kube.nodes.insert(node("cp-9"), gone);

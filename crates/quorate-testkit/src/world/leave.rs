@@ -158,6 +158,7 @@ impl Effect for state::NodeDeleted {
         let Self { node: gone } = &self;
         let kube = world.own_kube(node)?;
         kube.nodes.remove(gone);
+        kube.drained.remove(gone);
         kube.silent_since.remove(gone);
         Ok(())
     }

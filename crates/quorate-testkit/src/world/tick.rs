@@ -395,6 +395,16 @@ impl World {
             let (address, version) = (machine.address, machine.disk.kubernetes.clone());
             let runs = machine.active("kubelet") && machine.active("containerd");
             let server = machine.disk.kubeconfigs.get("kubelet.conf");
+            // No plan reads the UID of a control-plane node, and it would multiply the model's states.
+            let uid = match machine
+                .disk
+                .pki
+                .certificates
+                .contains_key("pki/apiserver.crt")
+            {
+                true => String::new(),
+                false => format!("{node}-{}", self.now_ms),
+            };
             let own = format!("https://{address}:6443");
             let through = match server {
                 Some(server) if runs && *server == own => {
@@ -423,6 +433,7 @@ impl World {
                     kubelet: String::new(),
                     addresses: [address].into(),
                     heartbeat: None,
+                    uid,
                 });
                 kube.silent_since.remove(node);
                 object.kubelet = version;

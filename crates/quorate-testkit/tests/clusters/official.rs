@@ -89,6 +89,7 @@ fn a_member_stays_if_its_host_could_not_join_again() {
         node: node("cp-2"),
         with: None,
         member: quorum.by_peer_url(&peer.peer_url()).map(|(id, _)| id),
+        uid: None,
     };
     let after = |change: fn(&mut Hardware)| {
         let mut world = world.clone();

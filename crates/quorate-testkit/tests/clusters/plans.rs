@@ -137,6 +137,7 @@ fn verbs() -> Vec<(&'static str, World, Intent)> {
         node: node("cp-3"),
         with: Some(node("cp-4")),
         member: None,
+        uid: None,
     };
     let removes = |_: &Intent, _: &Observation| Goal::Remove { node: node("cp-3") };
     let healthy = {
@@ -175,6 +176,7 @@ fn verbs() -> Vec<(&'static str, World, Intent)> {
             kubelet: "1.35.4".into(),
             addresses: ["10.0.0.88".parse().expect("an address")].into(),
             heartbeat: None,
+            uid: String::new(),
         };
         kube.nodes.insert(node("cp-9"), gone);
         kube.silent_since.insert(node("cp-9"), 0);

@@ -452,6 +452,7 @@ fn the_cluster_file_decides_who_is_removed_and_replaced() {
         node: node(name),
         with: with.map(node),
         member: None,
+        uid: None,
     };
     for (seen, words) in [
         (

@@ -59,7 +59,8 @@ pub async fn run(
             cluster.say_warnings(console);
             super::backup::prepare_own_key(&cluster, console)?;
             let accepted = &arguments.accept.accept;
-            let intent = wanted(&cluster, Goal::Converge, accepted, reach).await?;
+            let mut intent = wanted(&cluster, Goal::Converge, accepted, reach).await?;
+            crate::known::add_removed_workers(&cluster, &mut intent)?;
             (cluster, intent)
         }
     };

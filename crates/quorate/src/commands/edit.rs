@@ -83,6 +83,12 @@ pub(super) fn not_swapped(
         format!("the cluster file does not name {with} instead of {node}: nothing was changed"),
     );
     let again = format!("then run `quorate replace {node} --with {with}` again");
+    if spec.workers.contains_key(node) {
+        failure.causes = quoted(&cluster.path, &text, &lines_naming(&text, node));
+        return Ok(failure.hint(format!(
+            "let `workers` name {with}, and no longer {node}; {again}"
+        )));
+    }
     if let Provider::Terraform { .. } = spec.provider {
         return Ok(failure.hint(format!(
             "Terraform manages the hosts: add {with} to its `masters`, set `{{ leaving = true }}` for {node}, and run `terraform apply`; {again}"

@@ -15,7 +15,7 @@ use crate::{
 ///
 /// While the file still names the node, `remove` only prints the edit to make. Otherwise etcd's leader moves to another member, load
 /// balancers drain the node, Quorate removes its etcd member and its Node object, and resets the host. Its etcd data is archived, not
-/// deleted. `apply` does the same, together with all other changes in the file. A worker is drained and reset, and only this command removes it.
+/// deleted. A worker is drained and reset. `apply` does the same, together with all other changes in the file.
 /// Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\

@@ -1,4 +1,4 @@
-//! `quorate replace`: replaces a control-plane node with another host, or reinstalls it on the same host. Changes nothing else.
+//! `quorate replace`: replaces a node with another host, or reinstalls it on the same host. Changes nothing else.
 
 use clap::Args;
 use quorate_base::escape;
@@ -11,13 +11,15 @@ use crate::{
     console::Console,
     exit::Exit,
     failure::Failure,
+    known,
     reach::{Reach, wanted},
 };
 
-/// Replace a control-plane node with another host, or reinstall it.
+/// Replace a control-plane node or worker with another host, or reinstall it.
 ///
 /// For a healthy node, the new one joins first, so that another node may fail meanwhile. A dead node is removed first, and so is a host
-/// that is reinstalled under the same name and address. Its etcd data is archived, not deleted. Shows the plan and asks once.
+/// that is reinstalled under the same name and address. Its etcd data is archived, not deleted. A worker is drained before its reset.
+/// Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
@@ -26,7 +28,7 @@ Examples:
   quorate replace cp-2 -n                   only show the plan
   quorate replace cp-2 -n --out r.plan      then: quorate apply r.plan")]
 pub struct Arguments {
-    /// The control-plane node to replace.
+    /// The node to replace.
     node: NodeName,
     /// The new host, which the cluster file must name. Default: the same host.
     #[arg(long, value_name = "HOST")]
@@ -50,21 +52,26 @@ pub async fn run(
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
     agrees(&cluster, node, with)?;
-    // The goal contains the member ID, which has to be observed first.
+    // The goal contains the member ID or the UID of the Node, which has to be observed first.
     let accepted = &verb.accept.accept;
-    let goal = |member| Goal::Replace {
+    let goal = Goal::Replace {
         node: node.clone(),
         with: with.cloned(),
-        member,
+        member: None,
+        uid: None,
     };
-    let mut intent = wanted(&cluster, goal(None), accepted, reach).await?;
+    let mut intent = wanted(&cluster, goal, accepted, reach).await?;
+    known::add_removed_workers(&cluster, &mut intent)?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
     intent.goal =
         Goal::replace(&intent, node.clone(), with.cloned(), &seen).map_err(|missing| {
             Failure::new(
                 Exit::Unknown,
-                format!("could not check which etcd member runs on {node}"),
+                match cluster.spec.workers.contains_key(node) {
+                    true => format!("could not read the Node of {node}"),
+                    false => format!("could not check which etcd member runs on {node}"),
+                },
             )
             .because(escape::text(&missing.to_string()))
             .hint(format!(
@@ -77,12 +84,13 @@ pub async fn run(
 
 /// Checks that the cluster file agrees: it must not contain the replaced node, and it must contain the new one.
 fn agrees(cluster: &ClusterFile, node: &NodeName, with: Option<&NodeName>) -> Result<(), Failure> {
-    let control_plane_nodes = &cluster.spec.control_plane;
+    let spec = &cluster.spec;
+    let is_node = |node| spec.control_plane.contains_key(node) || spec.workers.contains_key(node);
     match with {
-        None if control_plane_nodes.contains_key(node) => Ok(()),
+        None if is_node(node) => Ok(()),
         None => Err(Failure::new(
             Exit::Refused,
-            format!("the cluster file names no control-plane node {node}, so it cannot be reinstalled"),
+            format!("the cluster file names no node {node}, so it cannot be reinstalled"),
         )
         .hint(format!(
             "to replace it with another host: `quorate replace {node} --with HOST`; to remove it: `quorate remove {node}`"
@@ -91,7 +99,13 @@ fn agrees(cluster: &ClusterFile, node: &NodeName, with: Option<&NodeName>) -> Re
             "{node} cannot replace itself"
         ))
         .hint(format!("`quorate replace {node}` reinstalls the same host"))),
-        Some(with) if control_plane_nodes.contains_key(with) && cluster.spec.machine(node).is_none() => Ok(()),
-        Some(with) => Err(edit::not_swapped(cluster, node, with)?),
+        Some(with) if is_node(with) && spec.machine(node).is_none() => Ok(()),
+        Some(with) => {
+            if spec.workers.contains_key(node) {
+                // The next run needs its address, which the file will no longer have.
+                known::remember(cluster, &cluster.intent_for_looking()?)?;
+            }
+            Err(edit::not_swapped(cluster, node, with)?)
+        }
     }
 }
