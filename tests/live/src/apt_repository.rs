@@ -326,9 +326,11 @@ pub fn of_kubernetes(bundle: &Path, version: &str) -> Result<Vec<Package>> {
         .filter(|(path, _)| !path.ends_with("/flannel"))
         .collect();
     let (_, cni) = plugins.first().context("a bundle has CNI plugins")?;
+    // Each patch release of Kubernetes brings a new revision.
+    let patch = version.split(['.', '-']).nth(2).context("a version")?;
     let mut cni = Package::named(
         "kubernetes-cni",
-        &format!("{}-1.1", cni.trim_start_matches('v')),
+        &format!("{}-{patch}.1", cni.trim_start_matches('v')),
     )
     .with(
         Content::Text(""),

@@ -12,6 +12,7 @@ use crate::{
     file_server::FileServer,
     judge::Api,
     official_repository::base_of_hosts,
+    official_repository::check_runtime,
     registry::Registry,
     rpm_repository::{RpmRepositories, Signer},
     stage::{Stage, said},
@@ -97,7 +98,10 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     repositories.release(&bundle, NEW, false)?;
     stops(stage, &upgrade, &["upgrade-blocked", "signed by the key"])?;
     let version = repositories.release(&bundle, NEW, true)?;
+    repositories.update_containerd(stage)?;
     stage.succeed(&upgrade)?;
+    let query = "rpm --query --queryformat '%{version}-%{release}'";
+    check_runtime(stage, &hosts, NODE, query, NEW);
     stage.check_eq(
         "the kubelet's package is upgraded",
         &hosts.run(NODE, kubelet)?,

@@ -16,6 +16,7 @@ use crate::{
         CONTAINERD_UNIT, Content, Key, POOL, Package, START_CONTAINERD, add_release,
         as_only_source, of_kubernetes, publish, publish_suite,
     },
+    bare::Bare,
     file_server::FileServer,
     stage::Stage,
 };
@@ -30,6 +31,8 @@ pub struct OfficialRepositories {
     pub distribution: String,
     /// The folder of Kubernetes' repository, its key, and the folder in which packages are built.
     kubernetes: (PathBuf, Key, PathBuf),
+    /// The folder of the vendor's repository, its suite, and its key.
+    vendor: (PathBuf, String, Key),
     _server: FileServer,
 }
 
@@ -57,7 +60,7 @@ impl OfficialRepositories {
             .find_map(|line| line.strip_prefix("VERSION_CODENAME="))
             .context("the hosts' system has a code name")?;
         let vendors = root.join("linux/debian");
-        containerd_io(stage, &base)?.build(&makers, &vendors.join(POOL))?;
+        containerd_io(stage, &base, 1)?.build(&makers, &vendors.join(POOL))?;
         publish_suite(&vendors, suite, &vendor)?;
 
         let distribution = root.join("debian");
@@ -71,14 +74,19 @@ impl OfficialRepositories {
             components: components(stage, &url, &owner, &vendor)?,
             distribution: as_only_source(&format!("{url}/debian/"), &vendor.public()?),
             kubernetes: (kubernetes, owner, makers),
+            vendor: (vendors, suite.to_owned(), vendor),
             _server: server,
         })
     }
 
-    /// Publishes the packages of a later patch release, and returns their version.
-    pub fn add(&self, bundle: &Path, release: &str) -> Result<String> {
+    /// Publishes the packages of a later patch release and a new revision of containerd, and returns the version of the former.
+    pub fn add(&self, stage: &Stage, release: &str) -> Result<String> {
         let (folder, owner, makers) = &self.kubernetes;
-        add_release(folder, owner, makers, bundle, release)
+        let (vendors, suite, vendor) = &self.vendor;
+        containerd_io(stage, &base_of_hosts()?, 2)?.build(makers, &vendors.join(POOL))?;
+        publish_suite(vendors, suite, vendor)?;
+        let bundle = stage.bundle.with_file_name(release);
+        add_release(folder, owner, makers, &bundle, release)
     }
 }
 
@@ -116,6 +124,17 @@ pub fn components(stage: &Stage, url: &str, owner: &Key, vendor: &Key) -> Result
     ))
 }
 
+/// Checks that a host runs the second revision of containerd, and has the CNI plugins of that release. `version` prints that of a package.
+pub fn check_runtime(stage: &mut Stage, hosts: &Bare, host: &str, version: &str, release: &str) {
+    let patch = release.rsplit('.').next().unwrap_or_default();
+    let runs = "readlink /proc/$(systemctl show --value -p MainPID containerd)/exe | grep -x /usr/bin/containerd";
+    let script = format!(
+        "{version} containerd.io | grep -e -2$ && {version} kubernetes-cni | grep -e -{patch}.1$ && {runs}"
+    );
+    let what = format!("{host} runs the new containerd, and has the new CNI plugins");
+    stage.check(&what, hosts.holds(host, &script));
+}
+
 /// The files of the system that local hosts boot.
 pub fn base_of_hosts() -> Result<PathBuf> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -125,14 +144,14 @@ pub fn base_of_hosts() -> Result<PathBuf> {
 }
 
 /// A package like Docker's: it has its own runc in place of the distribution's, and its configuration disables CRI.
-pub fn containerd_io(stage: &Stage, base: &Path) -> Result<Package> {
+pub fn containerd_io(stage: &Stage, base: &Path, revision: u8) -> Result<Package> {
     let manifest: Value = serde_json::from_slice(&fs::read(stage.bundle.join("manifest.json"))?)?;
     let mut files = manifest["files"].as_array().into_iter().flatten();
     let version = files
         .find(|file| file["path"] == "bin/containerd")
         .and_then(|file| file["version"].as_str())
         .context("the bundle has containerd")?;
-    let version = format!("{}-1", version.trim_start_matches('v'));
+    let version = format!("{}-{revision}", version.trim_start_matches('v'));
     let mut package = Package::named("containerd.io", &version);
     for name in ["containerd", "containerd-shim-runc-v2", "ctr"] {
         let program = Content::File(stage.bundle.join("bin").join(name));

@@ -34,6 +34,8 @@ pub struct RpmRepositories {
     place: PathBuf,
     /// The folder of Kubernetes' repository, and its key.
     kubernetes: (PathBuf, Key),
+    /// The same for the vendor's.
+    containerd: (PathBuf, Key),
     server: FileServer,
 }
 
@@ -52,7 +54,7 @@ impl RpmRepositories {
         packages.extend(decoys(stage, "150500.1.1"));
         let root = folder(&place, Signer::Owners);
         publish(&place, &root.join(&kubernetes), &packages, Some(&owner))?;
-        let runtime = [containerd_io(stage, &base_of_hosts()?)?];
+        let runtime = [containerd_io(stage, &base_of_hosts()?, 1)?];
         publish(&place, &root.join(&containerd), &runtime, Some(&vendor))?;
 
         for (signer, key, revision) in [
@@ -68,7 +70,7 @@ impl RpmRepositories {
             publish(&place, &root.join(&containerd), &empty, Some(&vendor))?;
         }
 
-        let kubernetes = root.join(kubernetes);
+        let (kubernetes, containerd) = (root.join(kubernetes), root.join(containerd));
         let server = FileServer::start(root, at)?;
         let url = format!("http://{}", server.address);
         Ok(Self {
@@ -76,6 +78,7 @@ impl RpmRepositories {
             components: components(stage, &url, &owner, &vendor)?,
             place,
             kubernetes: (kubernetes, owner),
+            containerd: (containerd, vendor),
             server,
         })
     }
@@ -88,6 +91,14 @@ impl RpmRepositories {
         fs::remove_dir_all(folder)?;
         publish(&self.place, folder, &packages, is_signed.then_some(owner))?;
         Ok(version)
+    }
+
+    /// Replaces containerd by a new revision.
+    pub fn update_containerd(&self, stage: &Stage) -> Result<()> {
+        let (folder, vendor) = &self.containerd;
+        let packages = [containerd_io(stage, &base_of_hosts()?, 2)?];
+        fs::remove_dir_all(folder)?;
+        publish(&self.place, folder, &packages, Some(vendor))
     }
 
     /// Selects what the server delivers from now on.

@@ -11,7 +11,7 @@ use crate::{
     conversion::pinned,
     load::{Load, NAMESPACE},
     newcomer::{GATEWAY, HOSTS, NAME, NETWORK, SHARED, cluster_file},
-    official_repository::OfficialRepositories,
+    official_repository::{OfficialRepositories, check_runtime},
     registry::Registry,
     stage::Stage,
     upgrade::{KUBECTL, is_complete, name_version, stops},
@@ -40,7 +40,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", file];
     stops(stage, &upgrade, &["refused[upgrade-blocked]", "kubeadm"])?;
 
-    let version = repositories.add(&stage.bundle.with_file_name(NEW), NEW)?;
+    let version = repositories.add(stage, NEW)?;
+    hosts.run(names[2], "apt-mark hold containerd.io")?;
     stage_only(stage, file, names.len())?;
     let address = SocketAddr::new(SHARED.parse()?, 6443);
     let load = Load::start_half(&kubeconfig, Some(address), NAMESPACE)?;
@@ -49,6 +50,15 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     load.finish(stage, &parts)?;
 
     check_version(stage, &hosts, names.len(), NEW)?;
+    let query = "dpkg-query --show --showformat='${Version}'";
+    for host in &names[..2] {
+        check_runtime(stage, &hosts, host, query, NEW);
+    }
+    stage.check(
+        "a containerd that its owner holds stays, and no other one is held",
+        hosts.holds(names[2], &format!("{query} containerd.io | grep -e -1$"))
+            && !hosts.holds(names[0], "apt-mark showhold | grep -e containerd -e cni"),
+    );
     has_packages(stage, &hosts, &names, &version)?;
     is_complete(stage, file)
 }

@@ -1,9 +1,9 @@
 //! The commands and files of apt and dpkg.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
 use super::{
-    Format,
+    Format, numbers,
     repository::Repository,
     runner::{INSTALL_WITHIN, LISTS_WITHIN, Purpose, Runner},
 };
@@ -126,6 +126,30 @@ pub(super) fn list(repository: Option<&Repository>) -> Command {
         Some(repository) => only(list, repository).arg("madison"),
         None => list.arg("madison"),
     }
+}
+
+pub(super) fn policy(names: &[&str]) -> Command {
+    // Otherwise a name with a dot that apt does not know is a regular expression.
+    Command::new("apt-cache", TOOL_WITHIN)
+        .args(["-o", "APT::Cmd::Pattern-Only=true", "policy"])
+        .args(names)
+}
+
+/// Reads the output of [`policy`]: the installed packages that have a newer candidate.
+pub(super) fn candidates(text: &str) -> BTreeMap<String, String> {
+    let (mut found, mut name, mut there) = (BTreeMap::new(), "", Vec::new());
+    for line in text.lines() {
+        if let Some(version) = line.strip_prefix("  Installed: ") {
+            there = numbers(version);
+        } else if let Some(version) = line.strip_prefix("  Candidate: ") {
+            if !there.is_empty() && numbers(version) > there {
+                found.insert(name.to_owned(), version.to_owned());
+            }
+        } else if !line.starts_with(' ') {
+            name = line.trim_end_matches(':');
+        }
+    }
+    found
 }
 
 pub(super) fn install(purpose: Purpose, wanted: &[String]) -> Command {

@@ -16,7 +16,7 @@ use crate::{command::installed, durable, error::ActionError};
 const VENDORS: &str = "containerd.io";
 
 /// The names of the package in order of preference. The host's owner may have configured the vendor's repository.
-const NAMES: [&str; 2] = ["containerd", VENDORS];
+pub(super) const NAMES: [&str; 2] = ["containerd", VENDORS];
 
 /// The folder in which runc keeps the containers of Podman and CRI-O.
 const CONTAINERS_OF_RUNC: &str = "/run/runc";

@@ -81,6 +81,17 @@ pub(super) fn list(only: Option<&Repository>) -> Command {
         .args(LINES)
 }
 
+/// The owner's exclusions apply, and Quorate's own do not.
+pub(super) fn updates(names: &[&str]) -> Command {
+    Command::new("dnf", INSTALL_WITHIN)
+        .args(["--assumeyes", "--setopt=exit_on_lock=True", "--refresh"])
+        .arg(format!("--disableexcludes={KUBERNETES}"))
+        .args(["--quiet", "repoquery", "--upgrades", "--latest-limit=1"])
+        .arg(format!("--arch={}", std::env::consts::ARCH))
+        .args(LINES)
+        .args(names)
+}
+
 pub(super) async fn install(
     runner: &Runner<'_>,
     purpose: Purpose,
@@ -88,7 +99,10 @@ pub(super) async fn install(
 ) -> Result<(), ActionError> {
     let there = match purpose {
         Purpose::Install => BTreeMap::new(),
-        Purpose::Download | Purpose::Upgrade => installed(runner, &Packages::NAMES).await?,
+        Purpose::Download | Purpose::Upgrade => {
+            let names = wanted.iter().filter_map(|one| one.split('=').next());
+            installed(runner, &names.collect::<Vec<_>>()).await?
+        }
     };
     let is_there = |wanted: &&String| {
         let exact = wanted.split_once('=');

@@ -150,6 +150,26 @@ impl<'a> Manager<'a> {
         Ok(versions(&self.runner.run(list.args(names)).await?))
     }
 
+    /// The newer versions that the system's own upgrade would install for these packages.
+    pub(super) async fn updates(
+        &self,
+        names: &[&str],
+    ) -> Result<BTreeMap<String, String>, ActionError> {
+        match self.format {
+            Format::Deb => {
+                let there = self.installed(names).await?;
+                let mut found = apt::candidates(&self.runner.run(apt::policy(names)).await?);
+                found.retain(|name, _| there.get(name).is_some_and(|package| !package.held));
+                Ok(found)
+            }
+            Format::Rpm => {
+                let found = versions(&self.runner.run(dnf::updates(names)).await?);
+                let latest = |(name, mut all): (String, Vec<String>)| Some((name, all.pop()?));
+                Ok(found.into_iter().filter_map(latest).collect())
+            }
+        }
+    }
+
     /// Installs or downloads packages, given as `NAME` or `NAME=VERSION`.
     pub(super) async fn install(
         &self,

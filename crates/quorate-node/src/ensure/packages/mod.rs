@@ -11,6 +11,7 @@ mod lock;
 mod manager;
 mod repository;
 mod runner;
+pub(super) mod runtime;
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -234,11 +235,13 @@ fn listed(versions: &[String]) -> String {
 
 /// The fitting version with the highest numbers.
 fn newest(versions: &[String], fits: impl Fn(&str) -> bool) -> Option<&String> {
-    let numbers = |version: &&String| -> Vec<u64> {
-        let parts = version.split(|c: char| !c.is_ascii_digit());
-        parts.filter_map(|part| part.parse().ok()).collect()
-    };
-    versions.iter().filter(|one| fits(one)).max_by_key(numbers)
+    let fitting = versions.iter().filter(|one| fits(one));
+    fitting.max_by_key(|version| numbers(version))
+}
+
+fn numbers(version: &str) -> Vec<u64> {
+    let parts = version.split(|c: char| !c.is_ascii_digit());
+    parts.filter_map(|part| part.parse().ok()).collect()
 }
 
 /// Checks that the distribution has a package, and fetches its lists if they do not show it.

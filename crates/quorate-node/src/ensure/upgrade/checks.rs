@@ -145,7 +145,7 @@ fn complaint(output: &str) -> String {
     ))
 }
 
-/// Checks a containerd that the upgrade does not replace.
+/// Checks a containerd that does not come from a bundle.
 pub(super) async fn runtime(
     work: &Work<'_>,
     target: Version,

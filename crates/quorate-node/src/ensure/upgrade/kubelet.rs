@@ -3,12 +3,16 @@
 use std::{fs, path::Path};
 
 use quorate_base::releases::OBSOLETE_KUBELET_FLAG;
-use quorate_plan::{Permit, observation::UpgradePart, spec::Packages, state, version::Version};
+use quorate_plan::{
+    Permit, guard::may_restart_runtime, observation::UpgradePart, spec::Packages, state,
+    version::Version,
+};
 
 use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous, static_pods};
 use crate::{
     bundle::{Manifest, Role},
     command::{Command, SEARCH},
+    containerd::CONTAINERD_CONFIG,
     durable::{self, FileError},
     ensure::{
         Act, TOOL_WITHIN, Work, components, drained::is_ready, kubelet::reports_again, own_node,
@@ -25,12 +29,8 @@ const FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 /// A kubelet that has exited this often will not become Ready.
 const RESTARTS_MAX: u32 = 3;
 
-/// The container runtime of a bundle.
-const RUNTIME: [&str; 3] = [
-    "/usr/local/bin/containerd",
-    "/usr/local/bin/containerd-shim-runc-v2",
-    crate::containerd::CONTAINERD_CONFIG,
-];
+/// The programs of the container runtime.
+const RUNTIME: [&str; 2] = ["containerd", "containerd-shim-runc-v2"];
 
 impl Act for state::KubeletUpgraded {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
@@ -38,8 +38,13 @@ impl Act for state::KubeletUpgraded {
         let mut files = vec![work.paths.at(&staged.kubelet), work.paths.at(FLAGS)];
         // The installation of components takes the permit itself.
         let permit = match &self.components {
-            Some(_) => {
-                files.extend(RUNTIME.map(|file| work.paths.at(file)));
+            Some(components) => {
+                let folder = match components.packages {
+                    Some(_) => "/usr/bin",
+                    None => "/usr/local/bin",
+                };
+                files.extend(RUNTIME.map(|name| work.paths.at(folder).join(name)));
+                files.push(work.paths.at(CONTAINERD_CONFIG));
                 permit
             }
             None if self.votes => required(self, permit).map(|()| None)?,
@@ -92,6 +97,11 @@ async fn replace(
                 .as_bytes(),
             0o644,
         )?;
+    }
+    if !staged.runtime_packages.is_empty() {
+        let action = "an update of containerd";
+        may_restart_runtime(work.seen, work.node, permit.as_ref(), action)?;
+        Box::pin(packages::runtime::upgrade(work, &staged.runtime_packages)).await?;
     }
     if !staged.packages.is_empty() {
         packages::upgrade(work, &staged.packages).await?;

@@ -48,6 +48,9 @@ struct Staged {
     kubelet: PathBuf,
     /// Downloaded packages, in apt's notation.
     packages: Vec<String>,
+    /// The same for updates of containerd and the CNI plugins.
+    #[serde(default)]
+    runtime_packages: Vec<String>,
 }
 
 impl Staged {

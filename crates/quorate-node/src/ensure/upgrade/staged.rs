@@ -20,6 +20,7 @@ use crate::{
     error::ActionError,
     facts::{CONTAINERD, Installed, maintenance::UPGRADE},
     kubeadm::Kubeadm,
+    shown,
 };
 
 impl Act for state::UpgradeStaged {
@@ -66,6 +67,15 @@ impl Act for state::UpgradeStaged {
                 staged.packages = found
                     .attempt(packages::download(work, own, &self.version).await)
                     .unwrap_or_default();
+                if own.is_some() && !staged.packages.is_empty() {
+                    match Box::pin(packages::runtime::download(work)).await {
+                        Ok(wanted) => staged.runtime_packages = wanted,
+                        Err(error) => found.risks.push(format!(
+                            "containerd and the CNI plugins cannot be updated: {}",
+                            shown::chain(&error)
+                        )),
+                    }
+                }
             }
         }
         if let Some(server) = facts.manifests.get()?.get("kube-apiserver") {
