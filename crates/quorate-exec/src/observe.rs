@@ -106,6 +106,11 @@ async fn considered<H: Hosts, I: Infra>(
         let mut observed = TimedObservation::look(world, intent).await;
         let seen = observed.now();
         let planning = plan(intent, seen);
+        if is_amid_election(&planning, seen) && began.elapsed() < pace::FIRST_LOOK_MAX {
+            sleep(pause).await;
+            pause = pace::longer(pause);
+            continue;
+        }
         let (for_what, since, at_most) = match (arriving(&planning), arrived) {
             (Some(waiting), _) => {
                 arrived = Some(Instant::now());
@@ -135,6 +140,16 @@ async fn considered<H: Hosts, I: Infra>(
         sleep(pause).await;
         pause = pace::longer(pause);
     }
+}
+
+/// Whether the quorum may only seem too small, because members responded before and after an election. A host completes the move of the leadership
+/// that a killed command has begun.
+fn is_amid_election(planning: &Planning, seen: &Observation) -> bool {
+    let is_quorum = |refusal: &Refusal| matches!(refusal, Refusal::WouldLoseQuorum { .. });
+    let views = seen.etcd.values();
+    let views = views.filter_map(|view| view.get().ok()?.as_ref());
+    let leaders: BTreeSet<_> = views.map(|view| view.leader).collect();
+    leaders.len() > 1 && planning.refused.iter().any(is_quorum)
 }
 
 /// Returns what the planning waits for, if it contains nothing else.

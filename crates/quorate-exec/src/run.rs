@@ -483,11 +483,13 @@ fn is_missing(refusal: &Refusal) -> bool {
     refusal.code() == RefusalCode::Missing
 }
 
-/// Whether a refusal may resolve without a change: a host or the endpoint did not respond once, or a DNS record is still cached.
+/// Whether a refusal may resolve without a change: a host or the endpoint did not respond once, etcd's leadership was moving, or a DNS record
+/// is still cached.
 fn may_pass(refusal: &Refusal) -> bool {
     matches!(
         refusal.code(),
         RefusalCode::Missing
+            | RefusalCode::WouldLoseQuorum
             | RefusalCode::EndpointSilent
             | RefusalCode::EndpointHairpin
             | RefusalCode::EndpointRecords

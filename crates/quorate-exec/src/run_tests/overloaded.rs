@@ -1,4 +1,4 @@
-//! How long a run waits for missing information after an action.
+//! How long a run waits for missing information, and for a quorum.
 
 use super::*;
 
@@ -69,4 +69,35 @@ async fn a_host_that_does_not_respond_is_no_overload() {
     }));
     let (completed, took) = run_while_missing(&fake, 200, 200).await;
     assert!(!completed && took < 120, "{took} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_that_seems_too_small_is_observed_again() {
+    thread_local! {
+        /// Number of plans that are still refused.
+        static REFUSED: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+    }
+    fn refusing(intent: &Intent, seen: &Observation) -> Planning {
+        let mut planning = planned(intent, seen);
+        if REFUSED.replace(REFUSED.get().saturating_sub(1)) > 0 {
+            planning.refused.push(Refusal::WouldLoseQuorum {
+                change: "interrupt cp-1".into(),
+                voters: 3,
+                healthy: 1,
+                needed: 2,
+            });
+        }
+        planning
+    }
+    for (refused, completes) in [(2, true), (u32::MAX, false)] {
+        let fake = Fake::default();
+        let whole = plan_of(vec![stage("A", vec![step("cp-1", "a")])]);
+        WHOLE.set(whole.clone());
+        REFUSED.set(refused);
+        let (world, stop) = (Environment::new(&fake, &fake), StopSignal::new());
+        let (intent, who, mut ignore) = (intent(), operator(), |_: Event| {});
+        let run = run_planned(refusing, &whole, &intent, &world, &who, &stop, &mut ignore);
+        assert_eq!(run.await == Verdict::Done, completes);
+        assert_eq!(fake.asked.borrow().is_empty(), !completes);
+    }
 }
