@@ -132,6 +132,9 @@ pub fn lasting(world: &World) -> String {
         cluster.leader = None;
         cluster.kube.tokens_made = 0;
         cluster.kube.silent_since.clear();
+        for node in cluster.kube.nodes.values_mut() {
+            node.uid.clear();
+        }
         for member in cluster.members.values_mut() {
             member.confirmed = 0;
         }
