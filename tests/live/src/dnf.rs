@@ -11,8 +11,7 @@ use crate::{
     conversion::pinned,
     file_server::FileServer,
     judge::Api,
-    official_repository::base_of_hosts,
-    official_repository::check_runtime,
+    official_repository::{Revision, base_of_hosts, check_runtime, rolls_back_runtime},
     registry::Registry,
     rpm_repository::{RpmRepositories, Signer},
     stage::{Stage, said},
@@ -98,7 +97,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     repositories.release(&bundle, NEW, false)?;
     stops(stage, &upgrade, &["upgrade-blocked", "signed by the key"])?;
     let version = repositories.release(&bundle, NEW, true)?;
-    repositories.update_containerd(stage)?;
+    repositories.update_containerd(stage, Revision::Broken)?;
+    rolls_back_runtime(stage, &hosts, NODE, &upgrade)?;
+    repositories.update_containerd(stage, Revision::Fixed)?;
     stage.succeed(&upgrade)?;
     let query = "rpm --query --queryformat '%{version}-%{release}'";
     check_runtime(stage, &hosts, NODE, query, NEW);

@@ -19,7 +19,17 @@ use crate::{
     bare::Bare,
     file_server::FileServer,
     stage::Stage,
+    upgrade::stops,
 };
+
+/// The revisions of containerd's package.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Revision {
+    First = 1,
+    /// Its daemon exits at once.
+    Broken = 2,
+    Fixed = 3,
+}
 
 /// The repositories, served until this is dropped.
 pub struct OfficialRepositories {
@@ -60,7 +70,7 @@ impl OfficialRepositories {
             .find_map(|line| line.strip_prefix("VERSION_CODENAME="))
             .context("the hosts' system has a code name")?;
         let vendors = root.join("linux/debian");
-        containerd_io(stage, &base, 1)?.build(&makers, &vendors.join(POOL))?;
+        containerd_io(stage, &base, Revision::First)?.build(&makers, &vendors.join(POOL))?;
         publish_suite(&vendors, suite, &vendor)?;
 
         let distribution = root.join("debian");
@@ -79,14 +89,19 @@ impl OfficialRepositories {
         })
     }
 
-    /// Publishes the packages of a later patch release and a new revision of containerd, and returns the version of the former.
+    /// Publishes the packages of a later patch release, and returns their version.
     pub fn add(&self, stage: &Stage, release: &str) -> Result<String> {
         let (folder, owner, makers) = &self.kubernetes;
-        let (vendors, suite, vendor) = &self.vendor;
-        containerd_io(stage, &base_of_hosts()?, 2)?.build(makers, &vendors.join(POOL))?;
-        publish_suite(vendors, suite, vendor)?;
         let bundle = stage.bundle.with_file_name(release);
         add_release(folder, owner, makers, &bundle, release)
+    }
+
+    /// Publishes a revision of containerd.
+    pub fn update_containerd(&self, stage: &Stage, revision: Revision) -> Result<()> {
+        let (vendors, suite, vendor) = &self.vendor;
+        let package = containerd_io(stage, &base_of_hosts()?, revision)?;
+        package.build(&self.kubernetes.2, &vendors.join(POOL))?;
+        publish_suite(vendors, suite, vendor)
     }
 }
 
@@ -124,12 +139,32 @@ pub fn components(stage: &Stage, url: &str, owner: &Key, vendor: &Key) -> Result
     ))
 }
 
-/// Checks that a host runs the second revision of containerd, and has the CNI plugins of that release. `version` prints that of a package.
+/// Runs an upgrade that installs [`Revision::Broken`] on this host first, and checks its rollback.
+pub fn rolls_back_runtime(
+    stage: &mut Stage,
+    hosts: &Bare,
+    host: &str,
+    upgrade: &[&str],
+) -> Result<()> {
+    let programs = || hosts.run(host, "sha256sum /usr/bin/containerd /usr/bin/kubelet");
+    let before = programs()?;
+    stops(
+        stage,
+        upgrade,
+        &["restart containerd", "it was rolled back"],
+    )?;
+    stage.check_eq("it has its previous programs", &programs()?, &before);
+    let run = "systemctl is-active containerd && systemctl is-active kubelet";
+    stage.check("and they run", hosts.holds(host, run));
+    Ok(())
+}
+
+/// Checks that a host runs the fixed revision of containerd, and has the CNI plugins of that release. `version` prints that of a package.
 pub fn check_runtime(stage: &mut Stage, hosts: &Bare, host: &str, version: &str, release: &str) {
     let patch = release.rsplit('.').next().unwrap_or_default();
     let runs = "readlink /proc/$(systemctl show --value -p MainPID containerd)/exe | grep -x /usr/bin/containerd";
     let script = format!(
-        "{version} containerd.io | grep -e -2$ && {version} kubernetes-cni | grep -e -{patch}.1$ && {runs}"
+        "{version} containerd.io | grep -e -3$ && {version} kubernetes-cni | grep -e -{patch}.1$ && {runs}"
     );
     let what = format!("{host} runs the new containerd, and has the new CNI plugins");
     stage.check(&what, hosts.holds(host, &script));
@@ -144,17 +179,20 @@ pub fn base_of_hosts() -> Result<PathBuf> {
 }
 
 /// A package like Docker's: it has its own runc in place of the distribution's, and its configuration disables CRI.
-pub fn containerd_io(stage: &Stage, base: &Path, revision: u8) -> Result<Package> {
+pub fn containerd_io(stage: &Stage, base: &Path, revision: Revision) -> Result<Package> {
     let manifest: Value = serde_json::from_slice(&fs::read(stage.bundle.join("manifest.json"))?)?;
     let mut files = manifest["files"].as_array().into_iter().flatten();
     let version = files
         .find(|file| file["path"] == "bin/containerd")
         .and_then(|file| file["version"].as_str())
         .context("the bundle has containerd")?;
-    let version = format!("{}-{revision}", version.trim_start_matches('v'));
+    let version = format!("{}-{}", version.trim_start_matches('v'), revision as u8);
     let mut package = Package::named("containerd.io", &version);
     for name in ["containerd", "containerd-shim-runc-v2", "ctr"] {
-        let program = Content::File(stage.bundle.join("bin").join(name));
+        let program = match (name, revision) {
+            ("containerd", Revision::Broken) => Content::Text("#!/bin/sh\nexit 1\n"),
+            _ => Content::File(stage.bundle.join("bin").join(name)),
+        };
         package = package.with(program, &format!("usr/bin/{name}"), 0o755);
     }
     let runc = Content::File(base.join("usr/sbin/runc"));

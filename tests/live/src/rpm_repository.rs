@@ -13,7 +13,9 @@ use anyhow::{Context, Result};
 use crate::{
     apt_repository::{Key, Package, of_kubernetes, run},
     file_server::FileServer,
-    official_repository::{base_of_hosts, components, containerd_io, decoys, of_the_minor},
+    official_repository::{
+        Revision, base_of_hosts, components, containerd_io, decoys, of_the_minor,
+    },
     stage::Stage,
 };
 
@@ -54,7 +56,7 @@ impl RpmRepositories {
         packages.extend(decoys(stage, "150500.1.1"));
         let root = folder(&place, Signer::Owners);
         publish(&place, &root.join(&kubernetes), &packages, Some(&owner))?;
-        let runtime = [containerd_io(stage, &base_of_hosts()?, 1)?];
+        let runtime = [containerd_io(stage, &base_of_hosts()?, Revision::First)?];
         publish(&place, &root.join(&containerd), &runtime, Some(&vendor))?;
 
         for (signer, key, revision) in [
@@ -94,9 +96,9 @@ impl RpmRepositories {
     }
 
     /// Replaces containerd by a new revision.
-    pub fn update_containerd(&self, stage: &Stage) -> Result<()> {
+    pub fn update_containerd(&self, stage: &Stage, revision: Revision) -> Result<()> {
         let (folder, vendor) = &self.containerd;
-        let packages = [containerd_io(stage, &base_of_hosts()?, 2)?];
+        let packages = [containerd_io(stage, &base_of_hosts()?, revision)?];
         fs::remove_dir_all(folder)?;
         publish(&self.place, folder, &packages, Some(vendor))
     }

@@ -11,7 +11,7 @@ use crate::{
     conversion::pinned,
     load::{Load, NAMESPACE},
     newcomer::{GATEWAY, HOSTS, NAME, NETWORK, SHARED, cluster_file},
-    official_repository::{OfficialRepositories, check_runtime},
+    official_repository::{OfficialRepositories, Revision, check_runtime, rolls_back_runtime},
     registry::Registry,
     stage::Stage,
     upgrade::{KUBECTL, is_complete, name_version, stops},
@@ -41,11 +41,15 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stops(stage, &upgrade, &["refused[upgrade-blocked]", "kubeadm"])?;
 
     let version = repositories.add(stage, NEW)?;
-    hosts.run(names[2], "apt-mark hold containerd.io")?;
+    repositories.update_containerd(stage, Revision::Broken)?;
     stage_only(stage, file, names.len())?;
     let address = SocketAddr::new(SHARED.parse()?, 6443);
     let load = Load::start_half(&kubeconfig, Some(address), NAMESPACE)?;
-    let parts = [("upgrade", load.now())];
+    let mut parts = vec![("a broken containerd", load.now())];
+    rolls_back_runtime(stage, &hosts, names[0], &upgrade)?;
+    repositories.update_containerd(stage, Revision::Fixed)?;
+    hosts.run(names[2], "apt-mark hold containerd.io")?;
+    parts.push(("a fixed one", load.now()));
     stage.succeed(&upgrade)?;
     load.finish(stage, &parts)?;
 

@@ -1,17 +1,32 @@
 //! Updates containerd and the CNI plugins with a node's kubelet. They have their own releases, so the package manager chooses the version, and the
 //! owner's holds, pins and exclusions apply.
 
-use super::{CNI, containerd::NAMES, manager::Manager, numbers, runner::Purpose};
+use std::collections::BTreeMap;
+
+use quorate_plan::observation::Package;
+
+use super::{CNI, Format, containerd::NAMES, manager::Manager, numbers, runner::Purpose};
 use crate::{ensure::Work, error::ActionError};
 
 /// The newest major version of containerd whose configuration Quorate writes.
 const CONTAINERD_MAJOR_MAX: u64 = 2;
 
-/// Downloads the updates, and returns them as `NAME=VERSION`.
-pub(in crate::ensure) async fn download(work: &Work<'_>) -> Result<Vec<String>, ActionError> {
+const PACKAGES: [&str; 3] = [NAMES[0], NAMES[1], CNI];
+
+/// Downloads the updates, and returns them as `NAME=VERSION`. `earlier` is the last such result on this host.
+pub(in crate::ensure) async fn download(
+    work: &Work<'_>,
+    earlier: &[String],
+) -> Result<Vec<String>, ActionError> {
     let manager = Manager::new(work, work.claim.intent.spec.packages.as_ref())?;
     manager.refresh_if_possible().await;
-    let updates = manager.updates(&[NAMES[0], NAMES[1], CNI]).await?;
+    let mut updates = BTreeMap::new();
+    if !earlier.is_empty() {
+        manager.finish_what_was_begun().await?;
+        let installed = manager.installed(&PACKAGES).await?;
+        updates = to_reinstall(manager.format, installed, earlier);
+    }
+    updates.extend(manager.updates(&PACKAGES).await?);
     let wanted: Vec<String> = updates
         .into_iter()
         .filter(|(name, version)| name == CNI || is_supported(version))
@@ -39,6 +54,21 @@ pub(in crate::ensure) async fn upgrade(
     Ok(())
 }
 
+/// A rollback puts the previous programs back, and leaves the new version in the package database. So the package manager sees no update.
+fn to_reinstall(
+    format: Format,
+    installed: BTreeMap<String, Package>,
+    earlier: &[String],
+) -> BTreeMap<String, String> {
+    installed
+        .into_iter()
+        // rpm has no holds.
+        .filter(|(_, package)| format == Format::Rpm || !package.held)
+        .map(|(name, package)| (name, package.version))
+        .filter(|(name, version)| earlier.contains(&format!("{name}={version}")))
+        .collect()
+}
+
 fn is_supported(version: &str) -> bool {
     let without_epoch = version.split_once(':').map_or(version, |(_, rest)| rest);
     numbers(without_epoch)
@@ -54,6 +84,21 @@ mod tests {
     fn only_known_major_versions_of_containerd_are_installed() {
         let versions = ["1.7.24~ds1-6", "2.2.1-1~debian.12", "3:2.1.0-1", "3.0.0-1"];
         assert_eq!(versions.map(is_supported), [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_rolled_back_package_is_reinstalled_unless_its_owner_chose_otherwise() {
+        let again = |format, version: &str, held| {
+            let version = version.to_owned();
+            let installed = [("containerd.io".to_owned(), Package { version, held })];
+            let earlier = ["containerd.io=2.2.1-2".to_owned()];
+            to_reinstall(format, installed.into(), &earlier).len()
+        };
+        assert_eq!(again(Format::Deb, "2.2.1-2", false), 1);
+        assert_eq!(again(Format::Deb, "2.2.1-2", true), 0);
+        assert_eq!(again(Format::Deb, "2.2.1-1", false), 0);
+        assert_eq!(again(Format::Rpm, "2.2.1-2", true), 1);
+        assert_eq!(again(Format::Rpm, "2.2.1-1", true), 0);
     }
 
     #[test]

@@ -34,7 +34,13 @@ const RUNTIME: [&str; 2] = ["containerd", "containerd-shim-runc-v2"];
 
 impl Act for state::KubeletUpgraded {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
-        let staged = Staged::read(work.paths)?;
+        let mut staged = Staged::read(work.paths)?;
+        if !staged.runtime_packages.is_empty() {
+            // After a failure on any node, the owner may have held a package, or its vendor may have fixed it.
+            staged.runtime_packages =
+                Box::pin(packages::runtime::download(work, &staged.runtime_packages)).await?;
+            staged.write(work.paths)?;
+        }
         let mut files = vec![work.paths.at(&staged.kubelet), work.paths.at(FLAGS)];
         // The installation of components takes the permit itself.
         let permit = match &self.components {
@@ -59,18 +65,18 @@ impl Act for state::KubeletUpgraded {
         };
         work.progress
             .say("the new version is not healthy: rolling back");
-        files.iter().try_for_each(|file| previous.put_back(file))?;
-        if self.components.is_some() {
-            work.systemctl(&["restart", "containerd.service"]).await?;
-        }
         let is_back = async {
+            files.iter().try_for_each(|file| previous.put_back(file))?;
+            if self.components.is_some() {
+                work.systemctl(&["restart", "containerd.service"]).await?;
+            }
             restart(work, |reported| reported != Version::parse(&self.version)).await?;
             reports_again(work).await
         };
         let outcome = match is_back.await {
             Ok(()) => {
                 previous.settle(false)?;
-                "it was rolled back, and the node stays drained; `journalctl -u kubelet` on it shows more".to_owned()
+                "it was rolled back, and the node stays drained; `journalctl -u kubelet -u containerd` on it shows more".to_owned()
             }
             Err(again) => format!("the rollback failed too: {}", shown::chain(&again)),
         };

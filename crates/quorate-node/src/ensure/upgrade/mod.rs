@@ -61,6 +61,10 @@ impl Staged {
     fn read(paths: &Paths) -> Result<Self, ActionError> {
         durable::read_json(&Self::path(paths))?.ok_or_else(not_staged)
     }
+
+    fn write(&self, paths: &Paths) -> Result<(), ActionError> {
+        Ok(durable::write_json(&Self::path(paths), self)?)
+    }
 }
 
 fn not_staged() -> ActionError {

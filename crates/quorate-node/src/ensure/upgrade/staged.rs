@@ -68,7 +68,8 @@ impl Act for state::UpgradeStaged {
                     .attempt(packages::download(work, own, &self.version).await)
                     .unwrap_or_default();
                 if own.is_some() && !staged.packages.is_empty() {
-                    match Box::pin(packages::runtime::download(work)).await {
+                    let earlier = Staged::read(paths).unwrap_or_default().runtime_packages;
+                    match Box::pin(packages::runtime::download(work, &earlier)).await {
                         Ok(wanted) => staged.runtime_packages = wanted,
                         Err(error) => found.risks.push(format!(
                             "containerd and the CNI plugins cannot be updated: {}",
@@ -105,7 +106,7 @@ impl Act for state::UpgradeStaged {
         }
         judge(work, found)?;
 
-        durable::write_json(&Staged::path(paths), &staged)?;
+        staged.write(paths)?;
         let earlier = facts.upgrade()?;
         let record = UpgradeRecord {
             version: self.version.clone(),
