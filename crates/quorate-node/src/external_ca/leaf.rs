@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use data_encoding::BASE64;
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use quorate_plan::observation::Certificate;
 use rustls::{crypto::ring::sign::any_supported_type, sign::SigningKey};
 use rustls_pki_types::CertificateDer;

@@ -11,6 +11,7 @@ mod tests;
 
 use std::{collections::BTreeMap, path::PathBuf};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Refusal,
@@ -91,7 +92,7 @@ pub(crate) fn reply(paths: &Paths, question: &Question) -> Result<Reply, ActionE
 }
 
 fn decoded(offered: &[String]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let decode = |text: &String| data_encoding::BASE64.decode(text.as_bytes());
+    let decode = |text: &String| BASE64.decode(text.as_bytes());
     let chain = offered
         .iter()
         .map(|text| decode(text).map(CertificateDer::from));
@@ -155,9 +156,7 @@ pub(crate) fn install(
 fn offered(signed: &BTreeMap<String, SignedCertificate>) -> BTreeMap<String, Vec<String>> {
     let chain = |pem: &str| -> Vec<String> {
         let chain = quorate_tls::certificates(pem.as_bytes()).map_while(|one| one);
-        chain
-            .map(|der| data_encoding::BASE64.encode(&der))
-            .collect()
+        chain.map(|der| BASE64.encode(der)).collect()
     };
     let files = signed.iter();
     files
@@ -167,8 +166,6 @@ fn offered(signed: &BTreeMap<String, SignedCertificate>) -> BTreeMap<String, Vec
 
 fn pem(label: &str, der: &[u8]) -> String {
     let lines = der.chunks(48);
-    let body: String = lines
-        .map(|line| data_encoding::BASE64.encode(line) + "\n")
-        .collect();
+    let body: String = lines.map(|line| BASE64.encode(line) + "\n").collect();
     format!("-----BEGIN {label}-----\n{body}-----END {label}-----\n")
 }
