@@ -1,4 +1,4 @@
-//! An HTTP client for services of others: AWS, mirrors and registries. It opens a new connection for each request, and verifies servers with the CA
+//! An HTTP client for services of others: AWS, mirrors, registries, and the probes of components. It opens a new connection for each request, and verifies servers with the CA
 //! certificates of this machine or with those that the user names. It never follows redirects: signatures and tokens are valid for one host only.
 //!
 //! Start at [`Http::ask`] for a whole response, or at [`Http::connect`] to read a large one while it arrives.

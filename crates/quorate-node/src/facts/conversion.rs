@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::Path,
     time::Duration,
 };
@@ -15,8 +15,8 @@ use quorate_plan::{
 use tokio::time::timeout;
 
 use super::{
-    ETCD_DATA, SessionCache, began, blocked, blocking, connections, endpoint, homes, in_time,
-    no_answer, patience, pki, plain_http, readyz::readyz_of, seen,
+    ETCD_DATA, SessionCache, began, blocked, blocking, component_http, connections, endpoint,
+    homes, in_time, no_answer, patience, pki, readyz::readyz_of, seen,
 };
 use crate::{
     clients,
@@ -46,9 +46,7 @@ pub(crate) const NOTE: &str = "backup.json";
 pub(crate) const RECEIPT: &str = "receipt.json";
 
 /// The address of kube-proxy's health check.
-const PROXY_HEALTH: &str = "127.0.0.1:10256";
-/// Maximum size of its response, in bytes.
-const PROXY_ANSWER_BYTES_MAX: u64 = 4 << 10;
+const PROXY_HEALTH: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 10256);
 
 pub(super) async fn look(
     paths: &Paths,
@@ -244,8 +242,7 @@ async fn kubeadm(
 }
 
 async fn proxy_is_well() -> bool {
-    let asked = plain_http::get(PROXY_HEALTH, "/healthz", PROXY_ANSWER_BYTES_MAX);
-    matches!(timeout(patience(), asked).await, Ok(Ok(_)))
+    component_http::page(PROXY_HEALTH, "/healthz").await.is_ok()
 }
 
 #[cfg(test)]

@@ -5,13 +5,8 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use quorate_plan::{MemberId, Missing, Seen, guard::FSYNCS_MIN, observation::Manifest};
-use tokio::time::timeout;
 
-use super::{patience, plain_http, session_cache::Counted};
-use crate::shown;
-
-/// Maximum size of a response that is read, in bytes. etcd's responses have less than 300 KiB.
-const ANSWER_BYTES_MAX: u64 = 4 << 20;
+use super::{component_http, session_cache::Counted};
 
 /// The histogram of the write-ahead log's sync times.
 const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds_bucket";
@@ -53,16 +48,9 @@ pub(super) async fn look(manifests: &BTreeMap<String, Manifest>) -> Metrics {
             "etcd.yaml has no http address in --listen-metrics-urls",
         ));
     };
-    let text = match timeout(patience(), get(address)).await {
-        Ok(Ok(text)) => text,
-        Ok(Err(err)) => {
-            let why = shown::line(&err.to_string());
-            return missing(Missing::no_answer("etcd's metrics", why));
-        }
-        Err(_) => {
-            let why = format!("no answer within {} s", patience().as_secs());
-            return missing(Missing::no_answer("etcd's metrics", why));
-        }
+    let text = match get(address).await {
+        Ok(text) => text,
+        Err(why) => return missing(Missing::no_answer("etcd's metrics", why)),
     };
     Metrics {
         round_trip_ms: round_trip_ms(&text),
@@ -83,7 +71,7 @@ pub(super) async fn look(manifests: &BTreeMap<String, Manifest>) -> Metrics {
 /// The index of the last log entry that the member has applied. It is 0 for a new member that has not received data yet. `None`: the member knows no
 /// leader, or does not respond.
 pub(crate) async fn applied(address: SocketAddr) -> Option<u64> {
-    let text = timeout(patience(), get(address)).await.ok()?.ok()?;
+    let text = get(address).await.ok()?;
     let value = |name| samples(&text, name).next().map(|(_, value)| value);
     #[expect(
         clippy::cast_possible_truncation,
@@ -100,8 +88,8 @@ pub(crate) fn address(etcd: &Manifest) -> Option<SocketAddr> {
         .find_map(|url| url.strip_prefix("http://")?.parse().ok())
 }
 
-async fn get(address: SocketAddr) -> std::io::Result<String> {
-    plain_http::get(address, "/metrics", ANSWER_BYTES_MAX).await
+async fn get(address: SocketAddr) -> Result<String, String> {
+    component_http::page(address, "/metrics").await
 }
 
 /// The samples of a metric: the unparsed labels, and the value.
@@ -322,7 +310,7 @@ etcd_disk_wal_fsync_duration_seconds_count 1000
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut asked = [0; 4096];
             let n = stream.read(&mut asked).await.unwrap();
-            assert!(asked[..n].starts_with(b"GET /metrics HTTP/1.0\r\n"));
+            assert!(asked[..n].starts_with(b"GET /metrics HTTP/1.1\r\n"));
             stream.write_all(with.as_bytes()).await.unwrap();
         });
         look(&etcd(&url)).await

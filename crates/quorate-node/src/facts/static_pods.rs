@@ -20,7 +20,7 @@ use quorate_plan::{
 };
 use tokio::{net::TcpStream, time::timeout};
 
-use super::patience;
+use super::{component_http, patience};
 use crate::{
     clients,
     command::{Command, Tools},
@@ -147,14 +147,14 @@ async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> S
             }
         }
         Probe::Healthz(Err(error)) => return StaticPod::Failing { error },
-        Probe::Healthz(Ok(address)) => match quorate_kube::healthz(address, patience()).await {
+        Probe::Healthz(Ok(address)) => match component_http::healthz(address).await {
             // The component runs, even if it rejects anonymous requests.
             Ok(status) if status < 500 => return StaticPod::Running,
             Ok(status) => {
                 let error = format!("/healthz answers {status}");
                 return StaticPod::Failing { error };
             }
-            Err(err) => shown::line(&format!("{address}: {err}")),
+            Err(err) => format!("{address}: {err}"),
         },
     };
     let own = paths.clone();
