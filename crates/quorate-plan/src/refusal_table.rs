@@ -414,7 +414,7 @@ macro_rules! refusal_table {
         node: NodeName,
         /// The edit that adds the node to the file.
         edit: String,
-    } => "the cluster file does not name {node}: {edit}";
+    } => "the cluster file does not let {node} join: {edit}";
 
     /// A joining node would run with other settings than the control-plane nodes.
     JoiningNodeDiffers = "joiner-differs" as "joining-node-differs", accepted {

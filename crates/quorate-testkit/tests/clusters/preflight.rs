@@ -473,11 +473,11 @@ fn the_cluster_file_decides_who_is_removed_and_replaced() {
         ),
         (
             refused(3, false, replace("cp-5", Some("cp-9"))),
-            "not-wanted): the cluster file does not name cp-9: add `name: cp-9`",
+            "not-wanted): the cluster file does not let cp-9 join: add `name: cp-9`",
         ),
         (
             refused(3, false, replace("cp-5", None)),
-            "not-wanted): the cluster file does not name cp-5: run `quorate remove cp-5` to remove it",
+            "not-wanted): the cluster file does not let cp-5 join: run `quorate remove cp-5` to remove it",
         ),
     ] {
         assert!(seen.contains(words), "{seen}");
