@@ -4,6 +4,7 @@
 use std::{fs, process::Command};
 
 use anyhow::Result;
+use serde_json::Value;
 
 use crate::{
     apt_repository::run as run_here,
@@ -16,7 +17,7 @@ use crate::{
     rpm_repository::{RpmRepositories, Signer},
     stage::{Stage, said},
     upgrade::{is_complete, stops},
-    upgrade_patch::NEW,
+    upgrade_patch::{NEW, stage_only},
 };
 
 const NAME: &str = "live-dnf";
@@ -98,6 +99,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stops(stage, &upgrade, &["upgrade-blocked", "signed by the key"])?;
     let version = repositories.release(&bundle, NEW, true)?;
     repositories.update_containerd(stage, Revision::Broken)?;
+    respects_exclusion(stage, &hosts, file)?;
     rolls_back_runtime(stage, &hosts, NODE, &upgrade)?;
     repositories.update_containerd(stage, Revision::Fixed)?;
     stage.succeed(&upgrade)?;
@@ -111,6 +113,20 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let node = api.kubectl(stage, &["get", "node", NODE, "--no-headers"])?;
     stage.check("and runs", node.contains(" Ready ") && node.contains(NEW));
     is_complete(stage, file)
+}
+
+/// Quorate excludes the CNI plugins from the system's upgrades. It overrides that, but not what the owner excludes.
+fn respects_exclusion(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    hosts.run(NODE, "echo exclude=containerd.io >>/etc/dnf/dnf.conf")?;
+    stage_only(stage, file, 1)?;
+    let staged = hosts.run(NODE, "cat /var/lib/quorate/upgrade/staged.json")?;
+    let updates = serde_json::from_str::<Value>(&staged)?["runtimePackages"].to_string();
+    stage.check(
+        "the CNI plugins are staged, and an excluded containerd is not",
+        updates.contains("kubernetes-cni=") && !updates.contains("containerd"),
+    );
+    hosts.run(NODE, "sed -i /^exclude=/d /etc/dnf/dnf.conf")?;
+    Ok(())
 }
 
 /// The host has no uplink, so this machine's apt downloads what the host lacks for dnf.
