@@ -168,8 +168,10 @@ fn roll_back_dns(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<()
     stage.wait("all its pods are ready", Duration::from_secs(120), |_| {
         hosts.holds("cp-1", &format!("{dns} | grep -E ' 2/2 +2 +2 '"))
     });
+    // A new tag has no labels, and `apply` would pin the image again.
+    let pin = format!("ctr -n k8s.io images label {new} io.cri-containerd.pinned=pinned");
     for node in NODES {
-        hosts.run(node, &format!("{tag} {new}-kept {new}"))?;
+        hosts.run(node, &format!("{tag} {new}-kept {new}; {pin}"))?;
     }
     Ok(())
 }
