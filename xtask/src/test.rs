@@ -111,11 +111,38 @@ struct Test<'a> {
 
 /// The bundles that tests and live cases need.
 struct Ready {
-    /// The bundles by Kubernetes version.
+    /// The program that builds them.
+    quorate: PathBuf,
+    /// The bundles that are built, by Kubernetes version.
     bundles: BTreeMap<String, PathBuf>,
+    /// How long the first one took to build.
+    first_build: Duration,
 }
 
 impl Ready {
+    /// Builds the bundle of this Kubernetes version, once.
+    fn build(&mut self, progress: &mut Progress, kubernetes: &str) -> Result<()> {
+        if self.bundles.contains_key(kubernetes) {
+            return Ok(());
+        }
+        let before = progress.built();
+        let bundle = build::bundle(progress, &self.quorate, kubernetes)?;
+        if self.bundles.is_empty() {
+            self.first_build = progress.built() - before;
+        }
+        self.bundles.insert(kubernetes.to_owned(), bundle);
+        Ok(())
+    }
+
+    /// The expected time to build the missing bundles of these versions. Each shares all but Kubernetes with the first, and takes half as long.
+    fn to_build(&self, versions: &str) -> Duration {
+        versions
+            .split(' ')
+            .filter(|version| !self.bundles.contains_key(*version))
+            .map(|_| self.first_build / 2)
+            .sum()
+    }
+
     fn bundle(&self, kubernetes: &str) -> Result<&Path> {
         let bundle = self.bundles.get(kubernetes);
         Ok(bundle.with_context(|| format!("no bundle of {kubernetes} was built"))?)
@@ -187,7 +214,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if modules {
         test.terraform = terraform::for_live(&mut test.progress, test.ci)?;
     }
-    let ready = test.ready(&cases, &versions, rest)?;
+    let mut ready = test.ready(&cases, rest)?;
     if rest {
         test.workspace(ready.as_ref())?;
         let before = test.progress.built();
@@ -195,7 +222,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         test.model_build = test.progress.built() - before;
         test.terraform(tier)?;
     }
-    if let Some(ready) = &ready {
+    if let Some(ready) = &mut ready {
         test.live(&program, &cases, ready)?;
     }
     Ok(test.end())
@@ -281,13 +308,9 @@ impl Test<'_> {
         Ok(self.release.insert(release).clone())
     }
 
-    /// Builds a bundle of each of these Kubernetes versions. `rest`: [`cargo::build_all`] has built `quorate`. `None`: live cases cannot run here.
-    fn ready(
-        &mut self,
-        cases: &[Case],
-        versions: &BTreeSet<&str>,
-        rest: bool,
-    ) -> Result<Option<Ready>> {
+    /// Prepares the builds of bundles; a live case that is cut needs none. `rest`: [`cargo::build_all`] has built `quorate`, and its tests need a
+    /// bundle now. `None`: live cases cannot run here.
+    fn ready(&mut self, cases: &[Case], rest: bool) -> Result<Option<Ready>> {
         match Machine::look().obstacle() {
             None => {
                 let quorate = if rest {
@@ -295,12 +318,15 @@ impl Test<'_> {
                 } else {
                     self.release()?
                 };
-                let mut bundles = BTreeMap::new();
-                for &version in versions {
-                    let bundle = build::bundle(&mut self.progress, &quorate, version)?;
-                    bundles.insert(version.to_owned(), bundle);
+                let mut ready = Ready {
+                    quorate,
+                    bundles: BTreeMap::new(),
+                    first_build: Duration::ZERO,
+                };
+                if rest {
+                    ready.build(&mut self.progress, build::KUBERNETES)?;
                 }
-                Ok(Some(Ready { bundles }))
+                Ok(Some(ready))
             }
             Some(obstacle) if self.ci => bail!("CI runs everything, but {obstacle}"),
             Some(obstacle) => {
@@ -323,7 +349,7 @@ impl Test<'_> {
         Ok(())
     }
 
-    fn live(&mut self, program: &Path, cases: &[Case], ready: &Ready) -> Result<()> {
+    fn live(&mut self, program: &Path, cases: &[Case], ready: &mut Ready) -> Result<()> {
         let mut runs = Runs::open()?;
         if runs.commit().is_none() {
             eprintln!(
@@ -358,11 +384,14 @@ impl Test<'_> {
             if case.name == S3 {
                 tools.extend(terraform::moto(&mut self.progress)?);
             }
-            if let Some(why) = self.does_not_fit(case) {
+            if let Some(why) = self.does_not_fit(case, ready) {
                 self.leave_out(case, "cut", why);
                 continue;
             }
             let quorate = self.release()?;
+            for version in case.kubernetes.split(' ') {
+                ready.build(&mut self.progress, version)?;
+            }
             let began = self.progress.elapsed();
             let live::Outcome { counts, failures } = live::run(
                 &mut self.progress,
@@ -393,15 +422,16 @@ impl Test<'_> {
     }
 
     /// Why a case of the main tier does not fit into the remaining time.
-    fn does_not_fit(&self, case: &Case) -> Option<String> {
+    fn does_not_fit(&self, case: &Case, ready: &Ready) -> Option<String> {
         if !self.main() {
             return None;
         }
         let (all, built) = (self.progress.elapsed(), self.progress.built());
-        let to_build = match self.release {
+        let release = match self.release {
             Some(_) => Duration::ZERO,
             None => self.model_build,
         };
+        let to_build = release + ready.to_build(&case.kubernetes);
         does_not_fit(all + to_build, built + to_build, case.budget).map(|why| {
             format!(
                 "live case {} is cut: {why}; run `cargo xtask test --only {}`",
@@ -461,6 +491,17 @@ fn does_not_fit(all: Duration, built: Duration, budget: Duration) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_missing_bundles_add_to_the_time_of_a_case() {
+        let ready = Ready {
+            quorate: PathBuf::new(),
+            bundles: [("1.35.4".to_owned(), PathBuf::new())].into(),
+            first_build: Duration::from_secs(20),
+        };
+        assert_eq!(ready.to_build("1.35.4"), Duration::ZERO);
+        assert_eq!(ready.to_build("1.35.4 1.35.12"), Duration::from_secs(10));
+    }
 
     #[test]
     fn a_case_is_cut_when_the_time_is_over() {
