@@ -105,7 +105,7 @@ struct Test<'a> {
     terraform: Result<Vec<(&'static str, PathBuf)>, String>,
     /// The release build of `quorate`, once a live case has needed it.
     release: Option<PathBuf>,
-    /// How long the model took to build. The release takes about as long.
+    /// How long the model took to build. The release takes half as long again.
     model_build: Duration,
 }
 
@@ -384,14 +384,18 @@ impl Test<'_> {
             if case.name == S3 {
                 tools.extend(terraform::moto(&mut self.progress)?);
             }
+            if self.does_not_fit(case, ready).is_none() {
+                self.release()?;
+                for version in case.kubernetes.split(' ') {
+                    ready.build(&mut self.progress, version)?;
+                }
+            }
+            // The builds may have taken longer than expected.
             if let Some(why) = self.does_not_fit(case, ready) {
                 self.leave_out(case, "cut", why);
                 continue;
             }
             let quorate = self.release()?;
-            for version in case.kubernetes.split(' ') {
-                ready.build(&mut self.progress, version)?;
-            }
             let began = self.progress.elapsed();
             let live::Outcome { counts, failures } = live::run(
                 &mut self.progress,
@@ -429,7 +433,7 @@ impl Test<'_> {
         let (all, built) = (self.progress.elapsed(), self.progress.built());
         let release = match self.release {
             Some(_) => Duration::ZERO,
-            None => self.model_build,
+            None => self.model_build * 3 / 2,
         };
         let to_build = release + ready.to_build(&case.kubernetes);
         does_not_fit(all + to_build, built + to_build, case.budget).map(|why| {
