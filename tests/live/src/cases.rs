@@ -183,7 +183,7 @@ pub const CASES: &[Case] = &[
     Case {
         name: "upgrade-packages",
         full: true,
-        budget_s: 700,
+        budget_s: 600,
         kubernetes: Some("1.35.4 1.35.12"),
         about: "under load at a shared address: official components are upgraded, once the repository has the new packages",
         run: upgrade_packages::run,
@@ -479,7 +479,7 @@ pub const CASES: &[Case] = &[
     Case {
         name: "dnf",
         full: true,
-        budget_s: 500,
+        budget_s: 400,
         kubernetes: Some("1.35.4 1.35.12"),
         about: "official components on a host that behaves like Rocky Linux 9: dnf installs, holds and upgrades signed packages, and refuses unsigned and forged ones",
         run: dnf::run,
