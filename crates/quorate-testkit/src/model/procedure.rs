@@ -178,7 +178,7 @@ pub fn replace_in_place() -> Procedure {
         ..intent
     };
     Procedure {
-        name: "replace-anew",
+        name: "replace-reinstalled",
         world,
         intents: vec![intent],
         wants: [vec![0], vec![0]],
