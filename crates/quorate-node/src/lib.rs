@@ -40,6 +40,7 @@ mod old_address;
 mod overload;
 mod packets;
 mod paths;
+mod priority;
 mod pull;
 mod random;
 mod registries;

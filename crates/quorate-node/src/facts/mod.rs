@@ -59,7 +59,7 @@ use crate::{
     hosts_file, old_address,
     overload::{self, PATIENCE, patience},
     paths::Paths,
-    shared_address, shown,
+    priority, shared_address, shown,
 };
 
 pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};
@@ -112,10 +112,14 @@ pub(crate) async fn report(
     session_cache: &SessionCache,
 ) -> HostReport {
     let collected = Box::pin(collect(paths, look, binary, session_cache));
-    session_cache
-        .overload
-        .scope(Instant::now(), collected)
-        .await
+    let looked = async {
+        // On an overloaded host, a low priority would only use up the time limits.
+        match paths.is_host() && overload::extra().is_zero() {
+            true => priority::lowered(collected).await,
+            false => collected.await,
+        }
+    };
+    session_cache.overload.scope(Instant::now(), looked).await
 }
 
 async fn collect(
