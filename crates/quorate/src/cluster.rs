@@ -11,7 +11,7 @@ use std::{
 use quorate_backup::keys::{self, Identities};
 use quorate_base::file;
 use quorate_bundle::{Arch, Bundle};
-use quorate_exec::{Backups, NodeBinary, RestoreSource};
+use quorate_exec::{Backups, Control, NodeBinary, RestoreSource};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
     Acceptance, Goal, Intent, Observation, Spec,
@@ -259,6 +259,14 @@ impl ClusterFile {
         Some(self.bundle_path()).filter(|path| self.spec.official().is_none() && path.is_dir())
     }
 
+    /// The binary that the hosts run.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn binary(&self) -> Result<NodeBinary, Failure> {
+        own_binary(Some(&Control::new(self.directories.sockets())))
+    }
+
     /// The intent of an operation. It includes control-plane nodes that are no longer in the file, if this operator knows how to connect to them.
     ///
     /// # Errors
@@ -271,7 +279,7 @@ impl ClusterFile {
         Ok(Intent {
             spec: self.spec.clone(),
             bundle,
-            binary: own_binary()?.hash().to_owned(),
+            binary: self.binary()?.hash().to_owned(),
             removed_from_spec: Known::read(&self.state())?.removed_from_spec(&self.spec, &goal),
             removed_workers: [].into(),
             own_recipients: self.own_recipients()?,
@@ -338,7 +346,7 @@ impl ClusterFile {
         Ok(Intent {
             spec: self.spec.clone(),
             bundle,
-            binary: own_binary()?.hash().to_owned(),
+            binary: self.binary()?.hash().to_owned(),
             goal: Goal::Converge,
             accepted: BTreeSet::new(),
             removed_from_spec: Known::read(&self.state())?
@@ -440,11 +448,12 @@ fn bundle_ref(bundle: &Bundle) -> BundleRef {
     }
 }
 
-/// The running binary, which hosts run, too. It is read only once, because it is large and does not change during a command.
+/// The running binary, which hosts run, too. It is read only once, because it is large and does not change during a command. With `control`,
+/// its hash is also kept for later commands.
 ///
 /// # Errors
 /// If it cannot be read.
-pub fn own_binary() -> Result<NodeBinary, Failure> {
+pub fn own_binary(control: Option<&Control>) -> Result<NodeBinary, Failure> {
     static OWN: OnceLock<NodeBinary> = OnceLock::new();
     if let Some(own) = OWN.get() {
         return Ok(own.clone());
@@ -452,8 +461,11 @@ pub fn own_binary() -> Result<NodeBinary, Failure> {
     let path = std::env::current_exe().map_err(|error| {
         Failure::doing(Exit::Unexpected, "could not find our own binary", &error)
     })?;
-    let own =
-        NodeBinary::open(&path).map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+    let own = match control {
+        Some(control) => NodeBinary::open_cached(&path, control),
+        None => NodeBinary::open(&path),
+    };
+    let own = own.map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
     Ok(OWN.get_or_init(|| own).clone())
 }
 

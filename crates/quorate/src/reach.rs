@@ -217,7 +217,7 @@ impl Reach for Ssh {
         };
         let settings = SshSettings {
             control: Control::new(cluster.directories.sockets()),
-            binary: cluster::own_binary()?,
+            binary: cluster.binary()?,
             bundle,
             backups: cluster.backups(&intent.goal),
             look: look_for(intent),

@@ -1,14 +1,21 @@
 //! The `quorate` binary that runs on hosts: its processor architecture, and its hash, which is part of its name there.
 
 use std::{
-    fs::File,
+    fs::{self, File, Metadata},
     io::{self, Read as _, Seek as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::{
+    file,
+    sha256::{Digest as _, Sha256},
+};
 
-use super::command::SetupError;
+use super::command::{Control, SetupError};
+
+/// The file beside the control sockets that has the last hash, after the [`stamp`] of its binary.
+const CACHE: &str = "binary.sha256";
 
 /// The binary that hosts run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +32,20 @@ impl NodeBinary {
     /// # Errors
     /// If it cannot be read or is not a 64-bit ELF program.
     pub fn open(path: &Path) -> Result<Self, SetupError> {
+        Self::read(path, None)
+    }
+
+    /// Like [`Self::open`], for a running binary, which nobody can write to. Hashing it takes as long as observing a cluster, so the hash is kept
+    /// beside the control sockets, if only this user can access them.
+    ///
+    /// # Errors
+    /// Like [`Self::open`].
+    pub fn open_cached(path: &Path, control: &Control) -> Result<Self, SetupError> {
+        let cache = control.prepare().ok().map(|()| control.dir.join(CACHE));
+        Self::read(path, cache.as_deref())
+    }
+
+    fn read(path: &Path, cache: Option<&Path>) -> Result<Self, SetupError> {
         let io_error = |source| SetupError::Io {
             doing: "read",
             path: path.to_owned(),
@@ -40,13 +61,26 @@ impl NodeBinary {
             path: path.to_owned(),
             seen,
         })?;
-        file.rewind().map_err(io_error)?;
-        let mut hash = Sha256::new();
-        let bytes = io::copy(&mut file, &mut hash).map_err(io_error)?;
+        let about = file.metadata().map_err(io_error)?;
+        let stamp = stamp(&about);
+        let hash = match cache.and_then(|cache| cached(cache, &stamp)) {
+            Some(hash) => hash,
+            None => {
+                file.rewind().map_err(io_error)?;
+                let mut hash = Sha256::new();
+                io::copy(&mut file, &mut hash).map_err(io_error)?;
+                let hash = format!("{:x}", hash.finalize());
+                if let Some(cache) = cache {
+                    // Without it, the next command is only slower.
+                    let _ = file::replace(cache, format!("{stamp}{hash}").as_bytes(), 0o600);
+                }
+                hash
+            }
+        };
         Ok(Self {
             path: path.to_owned(),
-            hash: format!("{:x}", hash.finalize()),
-            bytes,
+            hash,
+            bytes: about.len(),
             machine,
         })
     }
@@ -72,6 +106,21 @@ impl NodeBinary {
     }
 }
 
+/// What differs after any change of a file. No program can set the time of the last change of an inode.
+fn stamp(about: &Metadata) -> String {
+    let (device, inode, bytes) = (about.dev(), about.ino(), about.len());
+    let (changed_s, changed_ns) = (about.ctime(), about.ctime_nsec());
+    format!("{device} {inode} {bytes} {changed_s}.{changed_ns:09} ")
+}
+
+/// The hash in the cache, if it is that of a file with this stamp. It becomes part of a command on hosts.
+fn cached(cache: &Path, stamp: &str) -> Option<String> {
+    let text = fs::read_to_string(cache).ok()?;
+    let hash = text.strip_prefix(stamp)?;
+    let is_hex = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    (hash.len() == 64 && hash.bytes().all(is_hex)).then(|| hash.to_owned())
+}
+
 /// The architecture of an ELF program in the format of `uname -m`, from its first 20 bytes. The error describes what the file is instead.
 fn machine(head: &[u8]) -> Result<&'static str, String> {
     let [0x7f, b'E', b'L', b'F', class, order, ..] = head else {
@@ -91,7 +140,45 @@ fn machine(head: &[u8]) -> Result<&'static str, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
+
+    #[test]
+    fn a_cached_hash_only_counts_for_the_same_file_in_a_private_folder() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, control) = (dir.path().join("a"), Control::new(dir.path().join("ssh")));
+        let cache = control.dir.join(CACHE);
+        let install = |last: u8| {
+            let mut program = vec![0x7f, b'E', b'L', b'F', 2, 1];
+            program.resize(18, 0);
+            program.extend([62, 0, last]);
+            file::replace(&path, &program, 0o755).unwrap();
+            NodeBinary::open(&path).unwrap()
+        };
+        let open = || NodeBinary::open_cached(&path, &control).unwrap();
+        let plant = |hash: &str| {
+            fs::write(&cache, stamp(&path.metadata().unwrap()) + hash).unwrap();
+        };
+        let first = install(1);
+        assert_eq!([open(), open()], [first.clone(), first.clone()]);
+        assert!(fs::read_to_string(&cache).unwrap().ends_with(first.hash()));
+
+        let planted = "ab".repeat(32);
+        plant(&planted);
+        assert_eq!(open().hash(), planted, "the file is not read again");
+        let second = install(2);
+        assert_ne!(second, first);
+        assert_eq!(open(), second, "it has the same size");
+
+        for damaged in ["", &planted[1..], &";".repeat(64)] {
+            plant(damaged);
+            assert_eq!(open(), second, "{damaged}");
+        }
+        plant(&planted);
+        fs::set_permissions(&control.dir, fs::Permissions::from_mode(0o777)).unwrap();
+        assert_eq!(open(), second, "another user may have written it");
+    }
 
     #[test]
     fn binaries_say_what_they_are_for() {

@@ -103,7 +103,7 @@ fn failed(error: impl std::error::Error) -> Failure {
 
 /// Prints the line by which the operator's machine recognizes this binary. Without it, the output may come from a shell.
 fn greet(out: &mut impl std::io::Write) -> Result<(), Failure> {
-    let own = own_binary()?;
+    let own = own_binary(None)?;
     let greeted = writeln!(out, "{GREETING} {}", own.hash()).and_then(|()| out.flush());
     greeted.map_err(|error| Failure::from_error(Exit::Unexpected, &error))
 }

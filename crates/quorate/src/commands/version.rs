@@ -33,7 +33,7 @@ struct Version {
 pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
     let version = Version {
         version: env!("CARGO_PKG_VERSION"),
-        binary: cluster::own_binary()?.hash().to_owned(),
+        binary: cluster::own_binary(None)?.hash().to_owned(),
     };
     match arguments.output.output {
         Output::Text => console.line(format!(
