@@ -24,7 +24,7 @@ pub fn violations(world: &World) -> Vec<String> {
         }
         if cluster.restarted {
             found.push(format!(
-                "{id} had clients, and a founding was begun again over its data"
+                "{id} had clients, and a bootstrap began again over its data"
             ));
         }
         if !cluster.served {

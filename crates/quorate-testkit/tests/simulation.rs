@@ -231,7 +231,7 @@ async fn lose(seed: u64) -> Story {
     let world = shared.world();
     for (id, cluster) in &world.clusters {
         if cluster.restarted {
-            let over = format!("{id} had clients, and a founding was begun again over its data");
+            let over = format!("{id} had clients, and a bootstrap began again over its data");
             story.trouble.push(over);
         }
         if let Some(member) = cluster.amnesiacs.first() {

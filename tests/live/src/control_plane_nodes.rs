@@ -245,7 +245,7 @@ impl ControlPlaneNodes {
         let five = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"];
         let file = self.file.as_str();
 
-        parts.push(("a join is killed half way and taken back", load.now()));
+        parts.push(("a join is killed half way and rolled back", load.now()));
         self.want(stage, &five)?;
         killed::when_learner(stage, &self.hosts, &["apply", "--yes", "-f", &self.file])?;
         let learners = members(&self.hosts, "cp-1")?;

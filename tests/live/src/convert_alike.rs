@@ -97,7 +97,7 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         on: &CONTROL_PLANE,
         begin: "file /var/lib/quorate/founding.json",
-        why: "only what was founded has a founding",
+        why: "only a cluster that Quorate bootstrapped has this record",
     },
 ];
 

@@ -64,7 +64,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     for checkpoint in CHECKPOINTS {
         stage.succeed(&["convert", "--pause-after", checkpoint, "--yes", "-f", file])?;
         stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
-        let what = format!("taken back after `{checkpoint}`, everything is as it was");
+        let what = format!("rolled back after `{checkpoint}`, everything is as it was");
         same(stage, &what, &kept(&foreign)?, &was);
         before.unharmed(stage, &foreign)?;
     }
@@ -79,7 +79,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     // By now everything except the joins is done. Runs that are killed roll it back, and other runs that are killed repeat it.
     let killed_back = load.now();
     let mut kills = killed::until_done(stage, &["convert", "--undo", "--yes", "-f", file])?;
-    let what = "taken back by runs that were killed, everything is as it was";
+    let what = "rolled back by runs that were killed, everything is as it was";
     same(stage, what, &kept(&foreign)?, &was);
     let through = load.now();
     let verb = [
@@ -101,7 +101,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     before.unharmed(stage, &foreign)?;
     let past = stage.quorate(&["convert", "--undo", "--yes", "-f", file])?;
     stage.check_eq(
-        "three masters are not taken back to one",
+        "three control-plane nodes are not rolled back to one",
         &past.status.code(),
         &Some(3),
     );

@@ -65,7 +65,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     ])?;
     let new = new_kubeconfig(stage, &old, file)?;
     let at_new = Load::start_at(&new, Some(balancer(hosts)?), "quorate-live-new")?;
-    let part_new = [("led to the endpoint, at the new address", at_new.now())];
+    let part_new = [("switched to the endpoint, at the new address", at_new.now())];
     let words = refused(stage, file, &["old-address-in-use", "old-address-stored"])?;
     named(stage, &words);
     points_to(stage, hosts, &hosts.address("lb-1")?.to_string(), ADDRESS);
@@ -76,20 +76,20 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     let back = at_old.now();
     stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
-    let what = "taken back, kubeconfigs and all else of the hosts and the cluster are byte for byte what they were";
+    let what = "rolled back, kubeconfigs and all else of the hosts and the cluster are byte for byte what they were";
     same(stage, what, &kept(&foreign)?, &was);
     points_to(stage, hosts, ADDRESS, &hosts.address("lb-1")?.to_string());
     alone(stage, hosts)?;
     before.unharmed_but(stage, &foreign, &PROXY)?;
     nothing_to_undo(stage, file)?;
     stage.check(
-        "the straggler never had to begin anew",
+        "the client of the old address never had to reconnect",
         hosts.holds(HOLDS_ON.0, "systemctl is-active --quiet legacy"),
     );
     at_old.finish_unfailed(
         stage,
         &[
-            ("led to the endpoint, at the old address", there),
+            ("switched to the endpoint, at the old address", there),
             ("led back", back),
         ],
     )
@@ -157,7 +157,7 @@ kubectl -n kube-system get configmap kube-proxy -o jsonpath='{.data.kubeconfig\\
         .filter_map(|line| line.trim().strip_prefix("server: "))
         .collect();
     stage.check_eq(
-        "cluster-info, kube-proxy and the workers' kubelets are led to the endpoint",
+        "cluster-info, kube-proxy and the workers' kubelets use the endpoint",
         &servers,
         &vec![server; 4],
     );

@@ -179,7 +179,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.tell(NAME, Happened::ByHand);
     let left = members(hosts, FIRST_NODE)?;
     stage.check_eq(
-        "`kubeadm reset` of the broken joiner leaves its member, says etcdctl",
+        "`kubeadm reset` of the node that failed to join leaves its member, says etcdctl",
         &left.iter().filter(|member| member.learner).count(),
         &1,
     );
@@ -202,7 +202,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         said(&applied).to_lowercase().contains("nothing to do"),
     );
     stage.check(
-        "the straggler never had to begin anew",
+        "the client of the old address never had to reconnect",
         hosts.holds("w-2", "systemctl is-active --quiet legacy"),
     );
     Ok(())
@@ -255,11 +255,15 @@ const SCHEDULER: &str = r#"kubectl get pod -n kube-system kube-scheduler-cp-1 -o
 
 /// Starts a watch inside a pod, with the kubeconfig that is mounted there. It ends when its connection does.
 fn legacy_client(stage: &mut Stage, foreign: &Foreign) -> Result<()> {
-    stage.wait("the straggler's pod runs", Duration::from_secs(60), |_| {
-        foreign
-            .on_first_node("kubectl get pod legacy --no-headers")
-            .is_ok_and(|line| line.contains("1/1"))
-    });
+    stage.wait(
+        "the pod that uses the old address runs",
+        Duration::from_secs(60),
+        |_| {
+            foreign
+                .on_first_node("kubectl get pod legacy --no-headers")
+                .is_ok_and(|line| line.contains("1/1"))
+        },
+    );
     foreign.hosts.run(
         "w-2",
         "printf '#!/bin/sh\\nexec kubectl --kubeconfig $1/var/run/secrets/old/config get pods -A -w\\n' >/root/watch; chmod +x /root/watch",
@@ -284,7 +288,7 @@ fn like_the_control_plane_node_first(
     let words = refused(stage, file, &["joining-node-differs"])?;
     for name in FILES.into_iter().chain(["--profiling"]) {
         stage.check(
-            &format!("{name} is named, which the joiners would not have"),
+            &format!("{name} is named, which joining nodes would not have"),
             words.contains(name),
         );
     }

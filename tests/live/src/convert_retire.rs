@@ -69,7 +69,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let load = Load::start_at(new, Some(balancer), "quorate-live-keep")?;
     let parts = [("the old address is kept again", load.now())];
     stage.succeed(&keep(file))?;
-    stage.check("taken back, everybody is let in again", comes(stage, old));
+    stage.check("rolled back, everybody is let in again", comes(stage, old));
     let left = hosts.run(
         FIRST_NODE,
 "(nft list tables; ls /etc/systemd/system /var/lib/quorate) | grep -E 'quorate-old|old-address' || true",
@@ -166,7 +166,7 @@ fn retires(stage: &mut Stage, foreign: &Foreign, file: &str, old: &Path) -> Resu
         FIRST_NODE,
         "nft delete table ip quorate-old-address && systemctl restart quorate-old-address",
     )?;
-    stage.check("also after the rules were loaded anew", !comes(stage, old));
+    stage.check("also after the rules were loaded again", !comes(stage, old));
     let address = foreign.hosts.address(FIRST_NODE)?;
     for host in CONTROL_PLANE.into_iter().chain(WORKERS).chain(["lb-1"]) {
         let answers = foreign.hosts.run(

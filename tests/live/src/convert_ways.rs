@@ -127,7 +127,7 @@ fn records_alone(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<String>) -
     );
     let led = self::begun(foreign)?;
     stage.check(
-        "every kubelet of a worker and every kube-proxy began anew, though the address is the same",
+        "every kubelet of a worker and every kube-proxy restarted, though the address is the same",
         led.is_disjoint(&begun) && led.len() == begun.len(),
     );
     back(stage, foreign, file, was)?;
@@ -264,7 +264,7 @@ fn back(stage: &mut Stage, foreign: &Foreign, file: &str, was: &BTreeSet<String>
     stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
     same(
         stage,
-        "taken back, everything is as it was",
+        "rolled back, everything is as it was",
         &kept(foreign)?,
         was,
     );

@@ -36,7 +36,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     destroy(stage, &file, "cp-3")?;
     let applied = stage.succeed(&["apply", "--yes", "-f", &file])?;
     stage.check(
-        "one of three founders was made anew: it joins",
+        "one of three initial members was re-created: it joins",
         said(&applied).contains("Join cp-3: promote it"),
     );
     whole(stage, &file, &hosts)?;
@@ -52,11 +52,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let applied = stage.succeed(&["apply", "--yes", "-f", &file])?;
     let said = said(&applied);
     stage.check(
-        "two of three founders were made anew: nobody joins, all found again",
+        "two of three initial members were re-created: none joins, the bootstrap restarts",
         said.contains("Bootstrap the control plane") && !said.contains("Join cp-"),
     );
     stage.check(
-        "what the first founding had written lies aside",
+        "the data of the first bootstrap is archived",
         hosts.holds(
             "cp-1",
             "ls -d /var/lib/quorate/aside/*/var/lib/etcd/member/wal",

@@ -200,7 +200,7 @@ async fn a_dead_learner_is_promoted_and_takes_the_quorum_with_it() {
         .unwrap_err();
     assert!(matches!(lost, EtcdError::Deadline { .. }), "{lost:?}");
     assert!(lost.may_have_applied());
-    eventually(SOON, "the founder steps down", || async {
+    eventually(SOON, "the first member steps down", || async {
         m1.status(SOON).await.ok().filter(|s| s.leader.is_none())
     })
     .await;

@@ -310,7 +310,7 @@ async fn what_was_broken_off_goes_on() {
         host.machine
             .read("/etc/systemd/system/var-lib-quorate-etcd.mount")
             .contains(uuid),
-        "it was not made anew"
+        "it was not formatted again"
     );
 }
 

@@ -262,7 +262,7 @@ garbage
         assert_eq!(
             connected_clients.len(),
             1,
-            "whoever looks is nobody's straggler"
+            "the observer is no client of the old address"
         );
     }
 

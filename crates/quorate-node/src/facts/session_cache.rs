@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(active(1, &[(2, 60)], 62), [2], "no stream at all");
         // In a new term, a follower that responded to another leader does not count as inactive.
         assert_eq!(active(2, &[(2, 60), (3, 11)], 70), [2, 3]);
-        assert_eq!(active(2, &[(2, 0), (3, 11)], 75), [2], "it started anew");
+        assert_eq!(active(2, &[(2, 0), (3, 11)], 75), [2], "it restarted");
     }
 
     #[test]

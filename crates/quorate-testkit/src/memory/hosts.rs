@@ -269,7 +269,7 @@ fn befall(inner: &mut Inner, fault: Fault) {
         Fault::Reinstall(node) => {
             inner.world.lose_disk(&node);
             inner.world.forget_what_nobody_has();
-            inner.log.push(format!("  {node} was made anew"));
+            inner.log.push(format!("  {node} was re-created"));
             drop_job(inner, &node);
         }
         Fault::Isolate(node, time) => {

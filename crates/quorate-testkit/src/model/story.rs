@@ -22,7 +22,7 @@ impl Rules {
             let after = &way[at + 1].0;
             match action {
                 Action::Stride { op } => {
-                    let told = format!("{} goes on alone:", user(*op));
+                    let told = format!("{} continues alone:", user(*op));
                     line(&mut out, number, &told);
                     let mut from = state.clone();
                     for (action, to) in self.strides(state, *op) {
@@ -220,7 +220,7 @@ impl Rules {
             }
             Action::PowerOn { slot } => format!("{} has power again", node(slot)),
             Action::Rejoin { slot } => format!("{} is connected again", node(slot)),
-            Action::Stride { op } => format!("{} goes on alone", user(op)),
+            Action::Stride { op } => format!("{} continues alone", user(op)),
         }
     }
 

@@ -289,7 +289,7 @@ impl World {
         if let Some(bootstrap) = bootstrap {
             match &disk.bootstrap {
                 Some(old) if old.nodes != bootstrap.nodes => {
-                    return Err(failed("another founding is noted here"));
+                    return Err(failed("another bootstrap is recorded here"));
                 }
                 Some(_) => {}
                 None => disk.bootstrap = Some(bootstrap),

@@ -106,7 +106,7 @@ fn situations() -> Vec<Situation> {
         ..Cluster::default()
     };
     vec![
-        fresh("founding together", together),
+        fresh("parallel bootstrap", together),
         fresh("one by one", one_by_one),
         after("one to three", single, Cluster::default()),
         after("a worker", Cluster::default(), together),

@@ -98,9 +98,9 @@ fn recreated() -> Vec<(&'static str, World, Intent)> {
     emptied.lose_etcd_data(&node("cp-3"));
     emptied.settle();
     let bootstraps = [
-        ("late-founder", &["cp-1", "cp-2"][..], &["cp-3"][..]),
-        ("late-first-founder", &["cp-2", "cp-3"], &["cp-1"]),
-        ("founding-again", &["cp-2"], &["cp-1", "cp-3"]),
+        ("late-initial-member", &["cp-1", "cp-2"][..], &["cp-3"][..]),
+        ("late-first-initial-member", &["cp-2", "cp-3"], &["cp-1"]),
+        ("bootstrap-again", &["cp-2"], &["cp-1", "cp-3"]),
     ]
     .map(|(situation, started, lost)| {
         let started: Vec<NodeName> = started.iter().map(|name| node(name)).collect();
@@ -112,10 +112,10 @@ fn recreated() -> Vec<(&'static str, World, Intent)> {
         (situation, world, cluster.intent())
     });
     [
-        ("anew-healthy", healthy, "cp-2"),
-        ("anew-the-leader", grown(&cluster.intent()), "cp-1"),
-        ("anew-reinstalled", reinstalled, "cp-2"),
-        ("anew-emptied", emptied, "cp-3"),
+        ("re-created-healthy", healthy, "cp-2"),
+        ("re-created-the-leader", grown(&cluster.intent()), "cp-1"),
+        ("re-created-reinstalled", reinstalled, "cp-2"),
+        ("re-created-emptied", emptied, "cp-3"),
     ]
     .into_iter()
     .map(|(situation, world, name)| {

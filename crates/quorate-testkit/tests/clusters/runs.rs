@@ -41,7 +41,7 @@ async fn after(name: &'static str, before: Cluster, then: Cluster) -> Situation 
 }
 
 fn together() -> Situation {
-    fresh("founding together", Cluster::default())
+    fresh("parallel bootstrap", Cluster::default())
 }
 
 fn one_by_one() -> Situation {
@@ -98,7 +98,7 @@ async fn recreated() -> Situation {
     let seen = world.observe(&intent);
     let goal = Goal::replace(&intent, node("cp-2"), None, &seen).expect("etcd tells");
     Situation {
-        name: "made anew",
+        name: "re-created",
         world,
         intent: Intent { goal, ..intent },
     }

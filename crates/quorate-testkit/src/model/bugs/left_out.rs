@@ -75,7 +75,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "forgets-the-guard",
-        does: "leaves a joiner without the guard against an emptied data directory",
+        does: "leaves a joining node without the guard against an emptied data directory",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -160,7 +160,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "hands-nothing-over",
-        does: "does not hand the certificate authorities to a joiner",
+        does: "does not hand the certificate authorities to a joining node",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -177,7 +177,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "skips-the-certificates",
-        does: "starts a joiner without certificates",
+        does: "starts a joining node without certificates",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -203,7 +203,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "skips-registering",
-        does: "leaves a joiner without the label of a control plane",
+        does: "leaves a joining node without the label of a control plane",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {

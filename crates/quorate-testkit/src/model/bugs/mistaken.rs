@@ -23,7 +23,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "permits-at-even-counts",
-        does: "goes on removing when the number of the file is reached, down to two",
+        does: "continues to remove when the number of the file is reached, down to two",
         decisions: || Decisions {
             plan: |intent, seen| plan(&with_one_control_plane_node_less(intent), seen),
             // Its guards accept the removal if any node is named as the next one to join.

@@ -153,7 +153,7 @@ async fn a_control_plane_node_that_was_cut_off_comes_back() {
         swaps: [(3, 4), (0, 0)],
         ..Cluster::default()
     };
-    let bootstrap = fresh("founding", Cluster::default());
+    let bootstrap = fresh("bootstrap", Cluster::default());
     let (shared, bootstrapped) = run(&bootstrap, Script::none()).await;
     let cut_off = node("cp-3");
     shared.change(|world| {
@@ -291,7 +291,7 @@ async fn a_control_plane_node_that_came_to_lead_untold_is_followed() {
 #[tokio::test(start_paused = true)]
 async fn elections_within_a_replacement_are_followed() {
     let (bootstrap, bootstrapped, file) = about_to_replace().await;
-    let left = followed(&bootstrapped.events, &Left::default(), "founding").left;
+    let left = followed(&bootstrapped.events, &Left::default(), "bootstrap").left;
     let begun = bootstrap.world();
     for leads in ["cp-2", "cp-4"] {
         for effect in 1.. {

@@ -27,13 +27,13 @@ fn bootstrap(name: &'static str, started: &[&str]) -> Situation {
 }
 
 fn late() -> Situation {
-    let mut late = bootstrap("a founder made anew", &["cp-1", "cp-2"]);
+    let mut late = bootstrap("an initial member re-created", &["cp-1", "cp-2"]);
     late.world.lose_disk(&node("cp-3"));
     late
 }
 
 fn again() -> Situation {
-    let mut again = bootstrap("two founders made anew", &["cp-1"]);
+    let mut again = bootstrap("two initial members re-created", &["cp-1"]);
     again.world.lose_disk(&node("cp-2"));
     again.world.lose_disk(&node("cp-3"));
     again
@@ -52,7 +52,7 @@ async fn an_initial_member_that_was_away_goes_on() {
         name,
         mut world,
         intent,
-    } = bootstrap("a founder away", &["cp-1", "cp-2"]);
+    } = bootstrap("an initial member away", &["cp-1", "cp-2"]);
     world.power_off(&node("cp-3"));
     let shared = Shared::new(world);
     let run = apply(&shared, &intent, operator(1), Script::none()).await;
@@ -83,7 +83,7 @@ async fn an_initial_member_that_stays_away_is_swapped_for_another() {
         name,
         mut world,
         intent,
-    } = bootstrap("a founder gone", &["cp-1", "cp-2"]);
+    } = bootstrap("an initial member gone", &["cp-1", "cp-2"]);
     let before = Cluster {
         local: false,
         ..Cluster::default()
@@ -145,14 +145,14 @@ async fn a_bootstrap_that_is_half_archived_begins_again() {
     let of_both: Vec<_> = turns.iter().filter(|(step, _)| archived(step)).collect();
     assert_eq!(of_both.len(), 2);
     let (step, change) = of_both[0];
-    take(&mut world, &intent, step, *change, Fence(1)).expect("moved aside");
+    take(&mut world, &intent, step, *change, Fence(1)).expect("archived");
     world.machine_mut(&node("cp-1")).memory.connected = false;
     let shared = Shared::new(world);
     for run in apply_until_done(&shared, &intent, 1, 2).await {
         assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     }
     shared.rest().await;
-    well(&shared, "half moved aside");
+    well(&shared, "half archived");
     for name in ["cp-1", "cp-5"] {
         let noted = shared.world().machine(&node(name)).disk.bootstrap.clone();
         assert_eq!(noted.map(|noted| noted.restarts), Some(1), "{name}");
