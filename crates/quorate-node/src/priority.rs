@@ -11,8 +11,8 @@ use tokio::time::timeout;
 /// The nice value. Ten such threads get as much processor time as one other.
 const NICE: i32 = 10;
 
-/// After this time the priority is normal again, so that a busy host still responds within its time limits.
-const LOWERED_MAX: Duration = Duration::from_millis(500);
+/// After this time the priority is normal again, so that a busy host has half of a request's time limit left to respond.
+const LOWERED_MAX: Duration = Duration::from_secs(1);
 
 /// Begins `work` with a low priority for the whole process. Only one may run at a time.
 pub(crate) async fn lowered<F: Future>(work: F) -> F::Output {
