@@ -1,16 +1,21 @@
 //! Brings the images of a staged upgrade to this host, from the bundle or from their registry.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fs::File, io, path::Path};
 
+use nix::unistd::syncfs;
 use quorate_plan::image::canonical;
 
 use super::Staged;
 use crate::{
+    durable::FileError,
     ensure::{TOOL_WITHIN, Work, images},
     error::ActionError,
     facts::{self, CONTAINERD},
     pull, shown,
 };
+
+/// containerd's default folder for images.
+const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 
 pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), ActionError> {
     let bundle = &work.claim.intent.bundle;
@@ -34,5 +39,17 @@ pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), A
     for image in &others {
         images::pin(work, image).await?;
     }
-    Ok(())
+    let root = work.paths.at(CONTAINERD_ROOT);
+    let synced = tokio::task::spawn_blocking(move || sync(&root)).await;
+    Ok(synced.expect("syncing does not panic")?)
+}
+
+/// Writes the unpacked images to the disk, which containerd leaves to the kernel. Otherwise that would stall an etcd on the same disk later, while
+/// another member is stopped, and a power loss could damage them.
+fn sync(root: &Path) -> Result<(), FileError> {
+    match File::open(root).and_then(|folder| Ok(syncfs(folder)?)) {
+        // containerd is configured to use another folder.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(FileError::new("sync", root)),
+    }
 }
