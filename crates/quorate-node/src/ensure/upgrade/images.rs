@@ -1,6 +1,6 @@
 //! Brings the images of a staged upgrade to this host, from the bundle or from their registry.
 
-use std::{collections::BTreeSet, fs::File, io, path::Path};
+use std::{collections::BTreeSet, fs::File, io};
 
 use nix::unistd::syncfs;
 use quorate_plan::image::canonical;
@@ -11,6 +11,7 @@ use crate::{
     ensure::{TOOL_WITHIN, Work, images},
     error::ActionError,
     facts::{self, CONTAINERD},
+    paths::Paths,
     pull, shown,
 };
 
@@ -39,17 +40,18 @@ pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), A
     for image in &others {
         images::pin(work, image).await?;
     }
-    let root = work.paths.at(CONTAINERD_ROOT);
-    let synced = tokio::task::spawn_blocking(move || sync(&root)).await;
-    Ok(synced.expect("syncing does not panic")?)
+    Ok(())
 }
 
 /// Writes the unpacked images to the disk, which containerd leaves to the kernel. Otherwise that would stall an etcd on the same disk later, while
 /// another member is stopped, and a power loss could damage them.
-fn sync(root: &Path) -> Result<(), FileError> {
-    match File::open(root).and_then(|folder| Ok(syncfs(folder)?)) {
+pub(super) async fn sync_images(paths: &Paths) -> Result<(), FileError> {
+    let root = paths.at(CONTAINERD_ROOT);
+    let sync = move || match File::open(&root).and_then(|folder| Ok(syncfs(folder)?)) {
         // containerd is configured to use another folder.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.map_err(FileError::new("sync", root)),
-    }
+        result => result.map_err(FileError::new("sync", &root)),
+    };
+    let synced = tokio::task::spawn_blocking(sync).await;
+    synced.expect("syncing does not panic")
 }

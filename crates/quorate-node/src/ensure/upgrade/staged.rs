@@ -11,7 +11,7 @@ use super::{
     Staged,
     checks::{self, Findings},
     configuration, folder,
-    images::get_images,
+    images::{get_images, sync_images},
     kubelet, merge, new_program,
 };
 use crate::{
@@ -48,6 +48,7 @@ impl Act for state::UpgradeStaged {
 
         let mut found = Findings::default();
         let has_images = found.attempt(get_images(work, &staged).await).is_some();
+        sync_images(paths).await?;
         checks::kubelet(work, &command_line[1..], target, &mut found).await?;
         found.attempt(components::same_source(
             installed.as_ref(),
