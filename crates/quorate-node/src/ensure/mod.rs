@@ -189,6 +189,17 @@ impl Work<'_> {
         within: Duration,
         look: impl Fn() -> F,
     ) -> Result<T, ActionError> {
+        self.wait_every(POLL, what, within, look).await
+    }
+
+    /// Like [`Self::wait_for`], with another pause between two checks.
+    async fn wait_every<T, F: Future<Output = Result<T, String>>>(
+        &self,
+        pause: Duration,
+        what: &str,
+        within: Duration,
+        look: impl Fn() -> F,
+    ) -> Result<T, ActionError> {
         let started = Instant::now();
         let within = within.min(self.patience);
         let mut tells = started + NEWS_AFTER;
@@ -207,7 +218,7 @@ impl Work<'_> {
                         self.progress.say(format!("waiting for {what}: {seen}"));
                         tells = Instant::now() + NEWS_EVERY;
                     }
-                    sleep(POLL).await;
+                    sleep(pause).await;
                 }
             }
         }

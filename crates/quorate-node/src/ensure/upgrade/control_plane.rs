@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    time::Duration,
 };
 
 use quorate_plan::{
@@ -24,6 +25,9 @@ use crate::{
 };
 
 const API_SERVER: &str = "kube-apiserver";
+
+/// The pause between two checks of starting pods. Each check starts several programs, which compete with the pods for processors.
+const HEALTH_POLL: Duration = Duration::from_millis(400);
 
 /// The texts of manifests, by component.
 type Manifests = BTreeMap<&'static str, String>;
@@ -167,7 +171,7 @@ async fn switch(
     }
     let wanted = version(&manifests[API_SERVER]);
     let api = own_api(work)?;
-    work.wait_for("the control plane", HEALTHY_WITHIN, || async {
+    work.wait_every(HEALTH_POLL, "the control plane", HEALTHY_WITHIN, || async {
         have_ended(work, &replaced).await?;
         is_healthy(work).await?;
         let served = api
