@@ -24,6 +24,7 @@ pub mod ssh;
 mod stage;
 pub mod stop;
 mod target;
+mod turns;
 mod write_hold;
 
 pub use image_supply::check_images;

@@ -23,6 +23,7 @@ use crate::{
     check_images, pace,
     seam::{Environment, Hosts, Infra},
     side_by_side::side_by_side,
+    turns::Turns,
 };
 
 /// How long the observation of one host may take before it continues without that host. A responding host needs a fraction of a second. The first
@@ -239,8 +240,10 @@ impl TimedObservation {
         let infra = world.infra.observe().await;
         let infra_at = Instant::now();
         let nodes: BTreeSet<&NodeName> = intent.machines().map(|(node, ..)| node).collect();
+        let turns = Turns::of(intent);
         let reports = side_by_side(nodes.into_iter().map(async |node| {
-            let report = report(&world.hosts, node, infra.get(node)).await;
+            let report = report(&world.hosts, node, infra.get(node));
+            let report = turns.take(node, report).await;
             (node, report, Instant::now())
         }));
         let targets = async { (world.infra.targets().await, Instant::now()) };
