@@ -1,4 +1,4 @@
-//! Observes all hosts in parallel, each with a time limit. Start at [`observe`].
+//! Observes all hosts, each with a time limit. Start at [`observe`].
 
 use std::{
     cell::RefCell,
@@ -50,6 +50,7 @@ pub fn etcd_devices(intent: &Intent) -> BTreeMap<NodeName, EtcdDevice> {
 }
 
 /// Observes everything once: first the machines, then all hosts whose machine may respond, up to [`crate::HOSTS_AT_ONCE`] in parallel.
+/// For an upgrade, a reboot or maintenance, control-plane nodes take turns.
 ///
 /// A host whose machine does not exist yet is reported as blank, so that a plan can be made before there are machines. A host that is powered off or
 /// frozen is not contacted, and its state says so.

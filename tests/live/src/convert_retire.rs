@@ -69,7 +69,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let load = Load::start_at(new, Some(balancer), "quorate-live-keep")?;
     let parts = [("the old address is kept again", load.now())];
     stage.succeed(&keep(file))?;
-    stage.check("rolled back, everybody is let in again", comes(stage, old));
+    stage.check("rolled back, all clients are accepted", comes(stage, old));
     let left = hosts.run(
         FIRST_NODE,
 "(nft list tables; ls /etc/systemd/system /var/lib/quorate) | grep -E 'quorate-old|old-address' || true",

@@ -35,7 +35,7 @@ impl NodeBinary {
         Self::read(path, None)
     }
 
-    /// Like [`Self::open`], for a running binary, which nobody can write to. Hashing it takes as long as observing a cluster, so the hash is kept
+    /// Like [`Self::open`], for a running binary, which cannot be modified. Hashing it takes as long as observing a cluster, so the hash is kept
     /// beside the control sockets, if only this user can access them.
     ///
     /// # Errors
