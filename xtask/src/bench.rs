@@ -87,7 +87,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if let Some(obstacle) = Machine::look().obstacle() {
         anyhow::bail!("there is nothing to measure on: {obstacle}");
     }
-    let program = build::live_cases(&mut progress)?;
+    let program = match options.name {
+        Name::Upgrade => build::optimised_live_cases(&mut progress)?,
+        _ => build::live_cases(&mut progress)?,
+    };
     let quorate = build::quorate(&mut progress)?;
     let bundle = build::bundle(&mut progress, &quorate, build::KUBERNETES)?;
     let variables = match options.name {

@@ -93,6 +93,10 @@ pub fn last_release(progress: &mut Progress) -> Result<PathBuf> {
 /// # Errors
 /// If there is no Rust compiler.
 pub fn static_cargo(arguments: &[&str]) -> Result<Command> {
+    static_cargo_for("quorate", arguments)
+}
+
+fn static_cargo_for(package: &str, arguments: &[&str]) -> Result<Command> {
     let triple = host_triple()?;
     // The flag is only set for the target, because procedural macros cannot be built with it.
     let flags = format!("target.{triple}.rustflags=[\"-C\",\"target-feature=+crt-static\"]");
@@ -100,7 +104,7 @@ pub fn static_cargo(arguments: &[&str]) -> Result<Command> {
     command.args([
         "--locked",
         "--package",
-        "quorate",
+        package,
         "--target",
         &triple,
         "--config",
@@ -173,4 +177,15 @@ pub fn live_cases(progress: &mut Progress) -> Result<PathBuf> {
         &mut cargo(&["build", "--locked", "--package", "quorate-live"]),
     )?;
     Ok(target_directory().join("debug/quorate-live"))
+}
+
+/// Like [`live_cases`], but optimised. Otherwise their clients take a tenth of two cores from the cluster that they measure.
+///
+/// # Errors
+/// If the build fails.
+pub fn optimised_live_cases(progress: &mut Progress) -> Result<PathBuf> {
+    let mut build = static_cargo_for("quorate-live", &["build", "--release"])?;
+    progress.build("Build the live cases", &mut build)?;
+    let built = target_directory().join(host_triple()?);
+    Ok(built.join("release/quorate-live"))
 }

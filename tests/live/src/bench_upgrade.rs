@@ -29,6 +29,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let patch = Patch::staged(stage, NAME, "172.31.105.0/24", 0)?;
     let old = stage.kubernetes().to_owned();
     let load = Load::start(&patch.kubeconfig)?;
+    load.warm_up(stage);
 
     let (began, first) = (Instant::now(), load.now());
     let run = patch.upgrade(stage)?;

@@ -106,6 +106,13 @@ impl Load {
         })
     }
 
+    /// Waits until the load has run for some seconds. Its start is a burst of its own: a new namespace, first connections, and a watch.
+    pub fn warm_up(&self, stage: &mut Stage) {
+        stage.wait("the load is steady", Duration::from_secs(60), |_| {
+            self.runtime.block_on(self.probe.acknowledged()) >= WRITES_MIN
+        });
+    }
+
     /// The current time of this load.
     pub fn now(&self) -> Moment {
         Moment(self.probe.now())
