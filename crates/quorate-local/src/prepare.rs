@@ -207,6 +207,12 @@ while read -r _ _ _ _ at mode rest; do
     ro,*' - cgroup '*) mount -o remount,rw,bind "$at" ;;
   esac
 done < /proc/self/mountinfo
+# Cilium needs the BPF file system, which systemd does not mount in a container. Each host gets an empty one of its own.
+if grep -qw bpf /proc/filesystems && mount -o remount,rw /sys; then
+  mkdir -p /sys/fs/bpf && mount -t bpf -o nosuid,nodev,noexec,mode=700 bpf /sys/fs/bpf
+  mount -o remount,ro /sys
+fi
+
 # Settings of the whole machine: files of our own, with the machine's values.
 mkdir -p {dirs}
 for name in {settings}; do
