@@ -16,7 +16,7 @@ use crate::{
 const TABLES: [&str; 3] = ["kube-proxy", "flannel-ipv4", "flannel-ipv6"];
 
 /// Prefixes of the iptables chains that Kubernetes and pod networks create.
-const CHAINS: [&str; 3] = ["KUBE-", "FLANNEL-", "CNI-"];
+const CHAINS: [&str; 5] = ["KUBE-", "FLANNEL-", "CNI-", "CILIUM_", "OLD_CILIUM_"];
 
 /// Maximum size of the rules to read, in bytes. kube-proxy has about 1 KiB of rules for each Service.
 const RULES_BYTES_MAX: usize = 256 << 20;
@@ -172,14 +172,14 @@ fn taken_out_of_nft(json: &str) -> String {
     let table = |one: &Value| {
         let (family, table) = (text(one, "family"), text(one, "table"));
         let known = ["ip", "ip6"].contains(&family.as_str())
-            && ["filter", "mangle", "nat"].contains(&table.as_str());
+            && ["filter", "mangle", "nat", "raw"].contains(&table.as_str());
         known.then(|| format!("{family} {table}"))
     };
     let (mut rules, mut flushed, mut deleted) = (String::new(), String::new(), String::new());
     for one in all {
         if let Some((chain, table)) = one.get("chain").and_then(|it| Some((it, table(it)?))) {
             let name = text(chain, "name");
-            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
+            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
             if is_own(&name) && name.chars().all(plain) {
                 flushed.push_str(&format!("flush chain {table} {name}\n"));
                 deleted.push_str(&format!("delete chain {table} {name}\n"));

@@ -5,7 +5,7 @@
 //! what belongs to the container runtime. Components, images and their configuration stay, since they belong to no cluster. The ownership marker is
 //! removed last. Until then, the host reports that its reset has started.
 
-use std::path::Path;
+use std::{fs, io::ErrorKind, path::Path};
 
 use quorate_plan::{MemberId, Missing, Observation, Permit, Quorum, kubeadm::Peer, state};
 use serde::{Deserialize, Serialize};
@@ -31,10 +31,31 @@ use crate::{
 const NOTE: &str = "reset.json";
 
 /// Network links that pod networks and kube-proxy create, and that are not removed with a pod.
-const LINKS: [&str; 4] = ["cni0", "flannel.1", "flannel-v6.1", "kube-ipvs0"];
+const LINKS: [&str; 9] = [
+    "cni0",
+    "flannel.1",
+    "flannel-v6.1",
+    "kube-ipvs0",
+    "cilium_host",
+    "cilium_vxlan",
+    "cilium_geneve",
+    "cilium_wg0",
+    "lxc_health",
+];
+
+/// The pins that keep Cilium's BPF programs attached. Without its agent, they would go on redirecting this host's connections.
+const CILIUM_PROGRAMS: &str = "/sys/fs/bpf/cilium";
+
+/// The folder with the pins of Cilium's maps, and of other programs' maps.
+const BPF_MAPS: &str = "/sys/fs/bpf/tc/globals";
 
 /// State of the pod network and of the kubelet that the next use of this host must not find. All of it can be created again.
-const STATE: [&str; 3] = [facts::KUBELET, "/var/lib/cni", "/run/flannel"];
+const STATE: [&str; 4] = [
+    facts::KUBELET,
+    "/var/lib/cni",
+    "/run/flannel",
+    "/run/cilium/state",
+];
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -53,6 +74,7 @@ impl Act for state::Reset {
         let note = note(work)?;
         let archive_dir = ArchiveDir::open(work.paths, note.archive_dir);
         archive_member(work, &archive_dir, &note.data).await?;
+        unpin_cilium(work.paths)?;
         links_end(work).await?;
         packets::clear(work.paths, work.tools).await?;
         old_address::lift(work.paths, work.tools).await?;
@@ -224,6 +246,24 @@ async fn containers_end(work: &Work<'_>) -> Result<(), ActionError> {
     .await
 }
 
+/// Detaches Cilium's BPF programs, and frees their maps.
+fn unpin_cilium(paths: &Paths) -> Result<(), FileError> {
+    removal::remove_folder(&paths.at(CILIUM_PROGRAMS))?;
+    let folder = paths.at(BPF_MAPS);
+    let maps = match fs::read_dir(&folder) {
+        Err(err) if err.kind() == ErrorKind::NotFound => return Ok(()),
+        result => result.map_err(FileError::new("read", &folder))?,
+    };
+    for map in maps {
+        let map = map.map_err(FileError::new("read", &folder))?;
+        if map.file_name().to_string_lossy().starts_with("cilium_") {
+            let path = map.path();
+            fs::remove_file(&path).map_err(FileError::new("remove", &path))?;
+        }
+    }
+    Ok(())
+}
+
 async fn links_end(work: &Work<'_>) -> Result<(), ActionError> {
     for link in links(work.paths) {
         let delete = ["link", "delete", link];
@@ -302,6 +342,26 @@ mod tests {
         Observation {
             etcd: [("cp-1".parse().unwrap(), Seen::now(Some(view)))].into(),
             ..Observation::default()
+        }
+    }
+
+    #[test]
+    fn only_the_pins_of_cilium_are_removed() {
+        let machine = testing::machine();
+        unpin_cilium(&machine.paths).unwrap();
+        let pins = [
+            ("cilium/socketlb/links/cgroup/cil_sock4_connect", false),
+            ("tc/globals/cilium_lb4_services_v2", false),
+            ("tc/globals/other", true),
+            ("other", true),
+        ]
+        .map(|(pin, stays)| (format!("/sys/fs/bpf/{pin}"), stays));
+        for (pin, _) in &pins {
+            machine.write(pin, "");
+        }
+        unpin_cilium(&machine.paths).unwrap();
+        for (pin, stays) in pins {
+            assert_eq!(machine.paths.at(&pin).exists(), stays, "{pin}");
         }
     }
 
