@@ -96,8 +96,12 @@ pub enum Feature {
     Public,
     /// metrics-server.
     MetricsServer,
-    /// Flannel's VXLAN.
+    /// The VXLAN of Flannel or Cilium.
     Vxlan,
+    /// Cilium.
+    Cilium,
+    /// Calico.
+    Calico,
     /// A pod network that speaks BGP.
     Bgp,
     /// A pod network inside WireGuard.
@@ -115,6 +119,8 @@ impl Feature {
             Self::Public => "public",
             Self::MetricsServer => "metrics_server",
             Self::Vxlan => "vxlan",
+            Self::Cilium => "cilium",
+            Self::Calico => "calico",
             Self::Bgp => "bgp",
             Self::Wireguard => "wireguard",
             Self::HttpPackages => "http_packages",
@@ -215,6 +221,10 @@ openings! {
     "kubelet": ControlPlane => Node, Tcp 10250..=10250, by "kubelet", "API server to kubelet: logs, exec, metrics";
     "kubelet-metrics": Worker => Node, Tcp 10250..=10250, with MetricsServer, by "kubelet", "metrics-server, wherever it runs";
     "vxlan": Node => Node, Udp 8472..=8472, with Vxlan, "Flannel; unauthenticated: hosts that can send here can inject pod traffic";
+    "cilium-health": Node => Node, Tcp 4240..=4240, with Cilium, "the agents of Cilium check each other";
+    "cilium-hubble": Node => Node, Tcp 4244..=4244, with Cilium, "Hubble Relay reads flows from the agents";
+    "calico-vxlan": Node => Node, Udp 4789..=4789, with Calico, "Calico with VXLAN";
+    "calico-typha": Node => Node, Tcp 5473..=5473, with Calico, "the agents of Calico connect to Typha";
     "bgp": Node => Node, Tcp 179..=179, with Bgp, "a pod network that speaks BGP";
     "wireguard": Node => Node, Udp 51820..=51820, with Wireguard, "a pod network inside WireGuard";
     "nodes-tcp-low": Node => Node, Tcp 1..=21, "node-to-node traffic, as Kubernetes expects: node ports, kubelets, pods in the host's network; SSH and etcd stay closed";

@@ -31,7 +31,7 @@ pub fn reference() -> String {
         "\nThe rows from all nodes to all nodes overlap with narrower rows. For a minimal firewall, use the narrower rows: they list the ports that \
          the cluster itself requires. Control-plane nodes also [copy scheduled backups](backup.md#copies) to each other's port 2382/tcp, if it is open.\n\n\
          A host firewall must also allow the pod network wherever this table lists all nodes, because pods connect to their own node from their pod \
-         address. It must forward packets from and to the pod network as well.\n\n\
+         address. It must forward packets from and to the pod network as well. No row allows IP in IP, so configure Calico with VXLAN.\n\n\
          Local hosts have the same rules between each other, so tests with them include these rules.\n\n\
          ## Closed to clients outside the cluster\n\nThese services listen on the loopback address.\n\n| on | port | what |\n|---|---|---|\n",
     );
@@ -66,7 +66,9 @@ fn only_with(feature: Feature) -> &'static str {
     match feature {
         Feature::Public => "a public load balancer",
         Feature::MetricsServer => "metrics-server",
-        Feature::Vxlan => "Flannel",
+        Feature::Vxlan => "Flannel or Cilium",
+        Feature::Cilium => "Cilium",
+        Feature::Calico => "Calico",
         Feature::Bgp => "BGP",
         Feature::Wireguard => "WireGuard",
         Feature::HttpPackages => "package mirrors without TLS",
