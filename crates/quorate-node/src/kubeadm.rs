@@ -292,6 +292,7 @@ pub(crate) mod tests {
         ClusterSettings {
             timers: Default::default(),
             by_hand: Default::default(),
+            without_kube_proxy: false,
             extra: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),

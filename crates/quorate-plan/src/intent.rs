@@ -137,6 +137,7 @@ impl Intent {
                 workers: BTreeMap::new(),
                 network: NetworkSpec {
                     cni,
+                    without_kube_proxy: spec.network.without_kube_proxy,
                     pods: spec.network.pods.clone(),
                     services: spec.network.services.clone(),
                 },

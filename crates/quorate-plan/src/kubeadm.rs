@@ -79,7 +79,13 @@ pub struct ClusterSettings {
     /// Arguments for files with secrets, from the manifests of a cluster that Quorate created.
     #[serde(default, skip_serializing_if = "ByHand::is_empty")]
     pub by_hand: ByHand,
+    /// Whether the pod network replaces kube-proxy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_kube_proxy: bool,
 }
+
+/// kubeadm's DaemonSet of kube-proxy, as in [`crate::observation::ApiView::workloads`].
+pub const KUBE_PROXY: &str = "kube-system/kube-proxy";
 
 /// The line in kube-proxy's configuration that selects its mode. A cluster with another mode keeps it.
 pub const PROXY_MODE: &str = "mode: iptables";
@@ -88,6 +94,11 @@ impl ClusterSettings {
     /// The value that a host records as [`crate::observation::DryRun::settings`] after it rendered manifests from these settings.
     pub fn digest(&self) -> String {
         crate::digest::digest(self)
+    }
+
+    /// Whether the cluster must have kube-proxy. In a cluster of another tool, that is the owner's choice.
+    pub fn needs_kube_proxy(&self) -> bool {
+        !self.without_kube_proxy && self.adopted.is_none()
     }
 
     fn image(&self, role: &str) -> &str {
@@ -212,6 +223,10 @@ impl ClusterSettings {
         self.imaged(&mut out, "    ", "etcd");
         out.push_str("dns:\n");
         self.imaged(&mut out, "  ", "coredns");
+        if self.without_kube_proxy {
+            // Otherwise `kubeadm upgrade` by hand would install it.
+            out.push_str("proxy:\n  disabled: true\n");
+        }
         out
     }
 
@@ -362,6 +377,7 @@ mod tests {
         ClusterSettings {
             timers: Default::default(),
             by_hand: Default::default(),
+            without_kube_proxy: false,
             extra: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),

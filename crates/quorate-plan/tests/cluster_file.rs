@@ -191,6 +191,19 @@ fn the_least_file_for_local_hosts() {
 }
 
 #[test]
+fn kube_proxy_is_installed_unless_the_file_says_no() {
+    let least = "apiVersion: quorate/v1\nname: demo\nendpoint: { host: api.demo.internal }\ncontrolPlane: { count: 3 }\nprovider: { kind: local }\n";
+    for (key, without) in [
+        ("", false),
+        ("kubeProxy: true", false),
+        ("kubeProxy: false", true),
+    ] {
+        let (spec, _) = good(&format!("{least}network: {{ cni: none, {key} }}\n"));
+        assert_eq!(spec.network.without_kube_proxy, without, "{key}");
+    }
+}
+
+#[test]
 fn a_whole_file_for_hosts_of_ones_own() {
     let (spec, warnings) = good(SSH);
     assert_eq!(warnings, []);

@@ -189,6 +189,7 @@ impl Cluster {
                 } else {
                     Cni::None
                 },
+                without_kube_proxy: false,
                 pods: "10.244.0.0/16".into(),
                 services: "10.96.0.0/12".into(),
             },

@@ -214,7 +214,8 @@ fn judge(intent: &Intent, seen: &Observation, recorded: &str) -> String {
             list.push(serde_json::from_str(value).unwrap());
         } else if let Some(place) = line.strip_suffix(" -") {
             let (above, key) = place.rsplit_once('/').unwrap();
-            let taken = at(&mut seen, above).as_object_mut().unwrap().remove(key);
+            let key = key.replace('~', "/");
+            let taken = at(&mut seen, above).as_object_mut().unwrap().remove(&key);
             assert!(taken.is_some(), "{place} is not there");
         } else if let Some((place, why)) = line.split_once(" ? ") {
             let (above, key) = place.rsplit_once('/').unwrap();

@@ -104,6 +104,7 @@ fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
     let settings = ClusterSettings {
         timers: Default::default(),
         by_hand: Default::default(),
+        without_kube_proxy: false,
         extra: Default::default(),
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),

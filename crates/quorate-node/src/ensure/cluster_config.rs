@@ -33,6 +33,9 @@ const RULE_APPLIES_WITHIN: Duration = Duration::from_secs(30);
 /// kube-proxy's configuration in the cluster.
 const PROXY: &str = "/api/v1/namespaces/kube-system/configmaps/kube-proxy";
 
+/// kube-proxy's DaemonSet.
+pub(super) const PROXY_PODS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
+
 impl Act for state::ClusterConfig {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let settings = &self.settings;
@@ -73,10 +76,22 @@ impl Act for state::ClusterConfig {
             .map_err(ActionError::kube("deleting the bootstrap token"))?;
         made?;
         point_joining_nodes(settings, &client, work).await?;
-        work.progress.say("installing kube-proxy");
-        kubeadm.phase_with(&["addon", "kube-proxy"], &flags).await?;
+        if gets_kube_proxy(settings, &client).await? {
+            work.progress.say("installing kube-proxy");
+            kubeadm.phase_with(&["addon", "kube-proxy"], &flags).await?;
+        }
         note(&client, "kubernetes", &settings.kubernetes).await
     }
+}
+
+/// Whether kubeadm writes kube-proxy's objects. In a cluster of another tool, it only updates them.
+async fn gets_kube_proxy(settings: &ClusterSettings, client: &Client) -> Result<bool, ActionError> {
+    if settings.adopted.is_none() {
+        return Ok(settings.needs_kube_proxy());
+    }
+    let found = present(client.get(PROXY_PODS, ANSWER_WITHIN).await);
+    let found = found.map_err(ActionError::kube("reading kube-proxy's DaemonSet"))?;
+    Ok(found.is_some())
 }
 
 /// Repeats a request until the API server accepts admin.conf as an administrator, and returns the response. The API server applies a new rule a

@@ -553,6 +553,7 @@ impl<'a> Convergence<'a> {
                     settings: ClusterSettings {
                         extra: self.settings.extra.of_workers(),
                         by_hand: Default::default(),
+                        without_kube_proxy: false,
                         ..self.settings.clone()
                     },
                     node: self.peer(node),

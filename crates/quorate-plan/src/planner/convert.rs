@@ -21,7 +21,7 @@ use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     adopted::Adopted,
     intent::Checkpoint,
-    kubeadm::{ClusterSettings, Peer},
+    kubeadm::{ClusterSettings, KUBE_PROXY, Peer},
     observation::{ApiView, HostFacts, OriginalObjects},
     quorum::Quorum,
     seen::Missing,
@@ -204,8 +204,16 @@ impl<'a> Foreign<'a> {
         Ok(found)
     }
 
+    /// Whether the cluster has kubeadm's kube-proxy. Some pod networks replace it.
+    pub(super) fn has_kube_proxy(&self) -> Result<bool, Missing> {
+        Ok(self.api.workloads.get()?.contains_key(KUBE_PROXY))
+    }
+
     /// Nodes that run kube-proxy, in the order in which they are switched. Workers come first, because the control plane does not depend on them.
     pub(super) fn proxies(&self) -> Result<Vec<NodeName>, Missing> {
+        if !self.has_kube_proxy()? {
+            return Ok(Vec::new());
+        }
         let mut nodes: Vec<NodeName> = self.workers()?.into_iter().map(|peer| peer.name).collect();
         nodes.push(self.original.name.clone());
         Ok(nodes)
@@ -443,6 +451,10 @@ pub(super) fn switch_proxies(
     server: &str,
     via: Option<&crate::observation::EndpointName>,
 ) -> Result<(), Refusal> {
+    // The ConfigMap may be left from a kube-proxy that was deleted.
+    if !foreign.has_kube_proxy()? && foreign.api.conversion()?.proxy.get()?.is_none() {
+        return Ok(());
+    }
     let first = &foreign.original.name;
     let because = if foreign.intent.goal == Goal::Unconvert {
         Reason::TakenBack

@@ -163,6 +163,7 @@ pub(super) fn settings(
         extra,
         // An original configuration has to name them itself.
         by_hand: by_hand.filter(|_| adopted.is_none()).unwrap_or_default(),
+        without_kube_proxy: spec.network.without_kube_proxy,
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),
         endpoint: spec.endpoint.clone(),

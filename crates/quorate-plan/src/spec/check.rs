@@ -140,6 +140,7 @@ pub(super) fn check(
         &file.span,
     );
     let cni = cni(network.cni);
+    let without_kube_proxy = without_kube_proxy(findings, network.kube_proxy, &cni);
     let packages = components::packages(findings, file.components.as_ref(), kubernetes.as_deref());
 
     let (kind, nets, resolved, balancers) = (kind?, nets?, resolved?, balancers?);
@@ -157,6 +158,7 @@ pub(super) fn check(
         workers: machines(workers),
         network: NetworkSpec {
             cni,
+            without_kube_proxy,
             pods: nets.pods.net.to_string(),
             services: nets.services.net.to_string(),
         },
@@ -344,6 +346,18 @@ fn cni(key: Key<CniKey>) -> Cni {
             text: String::new(),
         },
     }
+}
+
+/// Whether `kubeProxy` is `false`.
+fn without_kube_proxy(findings: &mut Findings<'_>, key: Key<bool>, cni: &Cni) -> bool {
+    let Some(key) = key.filter(|key| !key.value) else {
+        return false;
+    };
+    if *cni == Cni::Flannel {
+        let why = "Flannel does not replace kube-proxy: set `cni` to a pod network that does";
+        hosts::no_meaning(findings, key.span, "kubeProxy: false", why);
+    }
+    true
 }
 
 /// The value of `bootstrap`, or of its earlier form `bringUp`.

@@ -160,6 +160,9 @@ pub enum BringUp {
 pub struct NetworkSpec {
     /// The pod network's plugin.
     pub cni: Cni,
+    /// Whether the pod network replaces kube-proxy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_kube_proxy: bool,
     /// Addresses of pods.
     pub pods: String,
     /// Addresses of services.

@@ -328,6 +328,9 @@ groups! {
     Network "network" {
         /// The pod network's plugin. Default: `flannel`.
         cni = "cni": optional At<CniKey>,
+        /// Whether Quorate installs kube-proxy. Set `false` if the pod network replaces it; an installed one is not deleted. A cluster of another
+        /// tool never gets one. Default: `true`.
+        kube_proxy = "kubeProxy": optional At<bool>,
         /// Addresses of pods. Every node gets a /24. Default: 10.244.0.0/16.
         pods = "pods": optional At<String>,
         /// Addresses of services. Default: 10.96.0.0/12.

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, api};
 use crate::{
     NodeName, Observation,
-    kubeadm::{ClusterSettings, Peer},
+    kubeadm::{ClusterSettings, KUBE_PROXY, Peer},
 };
 
-/// The cluster has kubeadm's objects: `kubeadm-config`, the RBAC rules for joining nodes, `cluster-info` and kube-proxy.
+/// The cluster has kubeadm's objects: `kubeadm-config`, the RBAC rules for joining nodes, `cluster-info`, and kube-proxy if it needs one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterConfig {
     /// The cluster.
@@ -19,7 +19,10 @@ pub struct ClusterConfig {
 
 impl EndState for ClusterConfig {
     fn sentence(&self) -> String {
-        "cluster has kubeadm's configuration and kube-proxy".to_owned()
+        match self.settings.needs_kube_proxy() {
+            true => "cluster has kubeadm's configuration and kube-proxy".to_owned(),
+            false => "cluster has kubeadm's configuration".to_owned(),
+        }
     }
 
     fn details(&self) -> Vec<String> {
@@ -65,6 +68,9 @@ impl EndState for ClusterConfig {
                 server,
             ),
         }
-        api::workload(found, api, "kube-system/kube-proxy")
+        if settings.needs_kube_proxy() {
+            api::workload(found, api, KUBE_PROXY)?;
+        }
+        Ok(())
     }
 }

@@ -97,6 +97,9 @@ pub(super) fn bootstrapped_by_its_owner(
             world.power_off(&accepted.node);
         }
     }
+    if lacks_kube_proxy(approved) {
+        world.replace_kube_proxy();
+    }
     world.settle();
     let Some(settings) = settings(approved) else {
         return Ok(());
@@ -140,6 +143,17 @@ pub(super) fn bootstrapped_by_its_owner(
         serving.sans.extend(more);
     }
     Ok(())
+}
+
+/// Whether a conversion has the steps before and after those of kube-proxy, but none between them.
+fn lacks_kube_proxy(approved: &Plan) -> bool {
+    let has = |is: fn(&HostState) -> bool| {
+        let mut steps = approved.steps();
+        steps.any(|step| matches!(&step.ensure, Ensure::Host(state) if is(state)))
+    };
+    has(|state| matches!(state, HostState::Configuration(_)))
+        && has(|state| matches!(state, HostState::Kubeconfigs(_)))
+        && !has(|state| matches!(state, HostState::Proxy(_) | HostState::ProxyConfig(_)))
 }
 
 /// Whether the plan is for a cluster with several control-plane nodes that Quorate did not create: it takes the cluster over, or the cluster's own settings

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
     NodeName, Refusal,
-    kubeadm::{ClusterSettings, Peer},
+    kubeadm::{ClusterSettings, KUBE_PROXY, Peer},
     observation::{
         Balancer, Bootstrap, Certificate, Components, KubeadmConfig, Kubelet, MemberMark, Package,
     },
@@ -466,7 +466,9 @@ impl World {
             adopted: None,
         });
         kube.cluster_info = Some(format!("https://{}", settings.endpoint));
-        kube.workloads.insert("kube-system/kube-proxy".into());
+        if settings.needs_kube_proxy() {
+            kube.workloads.insert(KUBE_PROXY.into());
+        }
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use std::{
 use quorate_plan::{
     Missing, NodeName, Seen,
     adopted::Adopted,
-    kubeadm::ClusterSettings,
+    kubeadm::{ClusterSettings, KUBE_PROXY},
     observation::{
         ApiConversion, Backup, Certificate, ConnectedClient, HostConversion, KubeadmConfig,
         Kubelet, OldAddress, OriginalObjects, Receipt, Snapshot, Stored,
@@ -29,6 +29,9 @@ use super::{
 
 /// The pod network of the existing cluster.
 const FLANNEL: &str = "kube-flannel/kube-flannel-ds";
+
+/// The pod network of one without kube-proxy.
+const CILIUM: &str = "kube-system/cilium";
 
 /// Images that the cluster's owner left to the defaults of kubeadm and Flannel, by their official names.
 const IMAGES: [&str; 3] = [
@@ -284,6 +287,19 @@ impl Effect for state::BackupArchived {
 }
 
 impl World {
+    /// Lets Cilium replace the kube-proxy of an existing cluster.
+    pub fn replace_kube_proxy(&mut self) {
+        for cluster in self.clusters.values_mut() {
+            let kube = &mut cluster.kube;
+            kube.workloads.remove(KUBE_PROXY);
+            kube.workloads.remove(FLANNEL);
+            kube.workloads.insert(CILIUM.into());
+            kube.foreign.networks = [CILIUM.to_owned()].into();
+            kube.foreign.proxy = None;
+            kube.foreign.proxies.clear();
+        }
+    }
+
     /// Turns the running cluster with one control-plane node into an existing one, created with `kubeadm init`, whose clients use the
     /// node's own address. No host and no object in the cluster refers to Quorate afterwards.
     ///

@@ -7,6 +7,7 @@ use quorate_plan::{
     Fence, Goal, HostState, Intent, Observation, Refusal, Seen,
     event::Verdict,
     intent::Checkpoint,
+    kubeadm::KUBE_PROXY,
     observation::{Arguments, ConnectedClient, HostConversion},
     plan,
     planner::adoption,
@@ -15,6 +16,7 @@ use quorate_plan::{
 };
 use quorate_testkit::{
     World,
+    conform::{Left, follow},
     drive::apply,
     fixture::{Cluster, node, operator},
     memory::{Script, Shared},
@@ -224,6 +226,21 @@ async fn existing(wanted: Cluster) -> (Shared, Intent) {
         ..wanted.intent()
     };
     (shared, intent)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_without_kube_proxy_is_converted_and_gets_none() {
+    let (shared, intent) = existing(cluster(false)).await;
+    shared.change(World::replace_kube_proxy);
+    let run = apply(&shared, &intent, operator(2), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
+    assert!(!run.text().contains("kube-proxy"), "{}", run.text());
+    follow(&run.events, &Left::default()).unwrap_or_else(|diverged| panic!("{diverged}"));
+    let converge = cluster(false).intent();
+    let seen = shared.change(|world| world.observe(&converge));
+    let workloads = seen.api().unwrap().unwrap().workloads.get().unwrap();
+    assert!(!workloads.contains_key(KUBE_PROXY), "{workloads:?}");
+    assert!(plan(&converge, &seen).plan.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

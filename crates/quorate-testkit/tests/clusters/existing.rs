@@ -70,6 +70,17 @@ async fn it_is_taken_over_and_a_node_is_replaced() {
     assert_eq!(shared.violations(), Vec::<String>::new());
 }
 
+#[tokio::test(start_paused = true)]
+async fn it_gets_no_kube_proxy_if_its_pod_network_replaces_it() {
+    let shared = existing().await;
+    let intent = cluster().intent();
+    let (seams, _handle) = shared.operator(operator(2), Script::none());
+    let with_kube_proxy = approve(&seams, &intent).await.unwrap();
+    shared.change(World::replace_kube_proxy);
+    let without = approve(&seams, &intent).await.unwrap();
+    assert_eq!(titles(&without), titles(&with_kube_proxy));
+}
+
 /// The first control-plane node is lost for good. The journal of its replacement alone explains what the cluster was like.
 #[tokio::test(start_paused = true)]
 async fn its_dead_first_node_is_replaced_by_another_host() {

@@ -10,8 +10,9 @@ use super::{Staged, configuration, new_program, supersedes};
 use crate::{
     clients,
     ensure::{
-        ANSWER_WITHIN, Act, TOOL_WITHIN, Work, cluster_config::local_kubeconfig, config_map, note,
-        own_api,
+        ANSWER_WITHIN, Act, TOOL_WITHIN, Work,
+        cluster_config::{PROXY_PODS, local_kubeconfig},
+        config_map, note, own_api,
     },
     error::ActionError,
     facts,
@@ -19,9 +20,7 @@ use crate::{
     shown,
 };
 
-const PROXY: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
-
-const ADDONS: [(&str, &str); 2] = [("kube-proxy", PROXY), ("coredns", facts::DNS)];
+const ADDONS: [(&str, &str); 2] = [("kube-proxy", PROXY_PODS), ("coredns", facts::DNS)];
 
 /// The annotation with a workload's previous image, for the rollback of a rollout that was interrupted.
 const PREVIOUS: &str = "quorate/previous-image";

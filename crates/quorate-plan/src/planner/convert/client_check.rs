@@ -22,9 +22,6 @@ const OWN: [&str; 4] = [
     "kube-scheduler",
 ];
 
-/// Programs that stages of the conversion switch to the endpoint.
-const SWITCHED: [&str; 2] = ["kubelet", "kube-proxy"];
-
 /// Clients that are connected to the old address although they could use the endpoint, by the host that observed them, and objects in the cluster
 /// that contain the address. Accepted findings are left out.
 ///
@@ -124,9 +121,11 @@ fn of_host(
     };
     // Earlier stages have switched these programs and restarted them with the endpoint's name.
     let by_records = by_records(foreign);
-    let led = |client: &ConnectedClient| {
-        let process = client.process.as_deref();
-        by_records && process.is_some_and(|process| SWITCHED.contains(&process))
+    let has_kube_proxy = foreign.has_kube_proxy()?;
+    let is_switched = |client: &ConnectedClient| match client.process.as_deref() {
+        Some("kubelet") => by_records,
+        Some("kube-proxy") => by_records && has_kube_proxy,
+        _ => false,
     };
     // A connection from a load balancer belongs to a client of the endpoint. The endpoint's name resolves to the load balancer's address.
     let balancer = |client: &ConnectedClient| ways.iter().any(|way| way.ip() == client.from);
@@ -138,7 +137,7 @@ fn of_host(
             && !by_endpoint(client)
             && !elsewhere(client)
             && !own(client)
-            && !led(client)
+            && !is_switched(client)
     });
     Ok(counted.cloned().collect())
 }

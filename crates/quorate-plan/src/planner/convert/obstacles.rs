@@ -299,11 +299,11 @@ fn nodes(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing>
 }
 
 fn proxy(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing> {
-    if foreign.api.conversion()?.proxy.get()?.is_none() {
+    if foreign.has_kube_proxy()? && foreign.api.conversion()?.proxy.get()?.is_none() {
         found.push(never(
             "ConfigMap kube-system/kube-proxy",
             "there is none",
-            "clusters without kubeadm's kube-proxy are not supported: its replacement has the old address elsewhere",
+            "kube-proxy runs without kubeadm's ConfigMap, so Quorate cannot switch it to the endpoint",
         ));
     }
     Ok(())
@@ -394,8 +394,11 @@ fn health_check(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), M
 /// A program that moves an address among control-plane nodes. Its documentation uses this name for its pods.
 const KUBE_VIP: &str = "kube-vip";
 
-/// The pod network that conversions were tested with, by the name in its manifest.
-const PROVEN_NETWORK: &str = "kube-flannel-ds";
+/// The pod networks that conversions were tested with, by the names of their DaemonSets.
+const PROVEN_NETWORKS: [&str; 2] = ["kube-flannel-ds", CILIUM];
+
+/// The only one that was tested in place of kube-proxy.
+const CILIUM: &str = "cilium";
 
 /// A certificate that is valid for fewer days than this may expire during the conversion.
 pub(super) const DAYS_LEFT_MIN: i64 = 7;
@@ -410,10 +413,16 @@ fn unknowns(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missi
     if networks.is_empty() {
         unknowns.insert("pod network: no DaemonSet that installs one was found".to_owned());
     }
+    let is = |network: &str, name: &str| network.rsplit('/').next() == Some(name);
+    if !foreign.has_kube_proxy()? && !networks.iter().any(|network| is(network, CILIUM)) {
+        unknowns.insert(
+            "kube-proxy: there is no such DaemonSet; check that its replacement does not use the old API address".to_owned(),
+        );
+    }
     for network in networks {
-        if network.rsplit('/').next() != Some(PROVEN_NETWORK) {
+        if !PROVEN_NETWORKS.iter().any(|name| is(network, name)) {
             unknowns.insert(format!(
-                "pod network {network}: only Flannel was tested; check that it does not use the old API address by itself"
+                "pod network {network}: only Flannel and Cilium were tested; check that it does not use the old API address by itself"
             ));
         }
     }
