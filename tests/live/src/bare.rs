@@ -58,7 +58,7 @@ impl Bare {
 
     /// Waits until a host responds, and sets the kubelet's eviction thresholds as an owner would. The disk is shared with this machine, so that its
     /// usage in percent does not show how much space is left.
-    fn ready(&self, host: &str) -> Result<()> {
+    pub fn ready(&self, host: &str) -> Result<()> {
         self.booted(host)?;
         self.run(
             host,

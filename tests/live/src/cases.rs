@@ -2,12 +2,13 @@
 
 use crate::{
     Case, advice, ansible, ansible_convert, ansible_day2, ansible_packages, bad_hosts, bring_up,
-    certificates, cni_manifest, conformance, control_plane_nodes, convert_alike, convert_away,
-    convert_back, convert_client_check, convert_cloud, convert_large, convert_names, convert_odd,
-    convert_outside, convert_retire, convert_terraform, convert_ways, dnf, drills, earlier_release,
-    existing, external_ca, guard, initial_members, killed, kin, newcomer, offsite, ordinary,
-    readme, reboot, restore, restore_encrypted, restore_five, settings, shared_address, ssh_serial,
-    tune, upgrade, upgrade_converted, upgrade_etcd, upgrade_packages, upgrade_patch, workers,
+    certificates, cilium, cni_manifest, conformance, control_plane_nodes, convert_alike,
+    convert_away, convert_back, convert_client_check, convert_cloud, convert_large, convert_names,
+    convert_odd, convert_outside, convert_retire, convert_terraform, convert_ways, dnf, drills,
+    earlier_release, existing, external_ca, guard, initial_members, killed, kin, newcomer, offsite,
+    ordinary, readme, reboot, restore, restore_encrypted, restore_five, settings, shared_address,
+    ssh_serial, tune, upgrade, upgrade_converted, upgrade_etcd, upgrade_packages, upgrade_patch,
+    workers,
 };
 
 /// All cases. `list` prints them for xtask: name, tier, budget in seconds, Kubernetes version, description.
@@ -59,6 +60,22 @@ pub const CASES: &[Case] = &[
         kubernetes: None,
         about: "a CNI manifest of more than 4 MiB is applied, and a play applies a change of it",
         run: cni_manifest::run,
+    },
+    Case {
+        name: "cilium",
+        full: true,
+        budget_s: 1200,
+        kubernetes: None,
+        about: "Cilium from its chart replaces kube-proxy in a new cluster; a control-plane node is replaced, and a removed worker keeps nothing of Cilium",
+        run: cilium::create,
+    },
+    Case {
+        name: "convert-cilium",
+        full: true,
+        budget_s: 1200,
+        kubernetes: None,
+        about: "a cluster with Cilium and without kube-proxy is converted once Cilium uses the endpoint",
+        run: cilium::convert,
     },
     Case {
         name: "bad-hosts",

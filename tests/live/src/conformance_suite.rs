@@ -1,15 +1,11 @@
 //! Builds the programs of Kubernetes' end-to-end suite from its Go module, once for each version. Start at [`Suite::build`].
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::PathBuf, process::Command};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
 use crate::{
-    pages,
+    go_module,
     stage::{Stage, finish, said},
 };
 
@@ -45,11 +41,8 @@ impl Suite {
         // Required even if the programs exist: the module cache may lack the sources.
         go(&["mod", "download", MODULE])?;
         let sources = go(&["list", "-m", "-f", "{{.Dir}}", MODULE])?;
-        let root = pages::root().canonicalize()?;
-        let target =
-            std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
         let suite = Self {
-            directory: target.join("conformance").join(version),
+            directory: go_module::output("conformance", version)?,
             sources: sources.trim().into(),
         };
         if !suite.program("e2e.test").exists() {
@@ -89,17 +82,6 @@ impl Suite {
     }
 }
 
-/// Runs Go in the module that pins the suite's version, and returns its output.
 fn go(arguments: &[&str]) -> Result<String> {
-    let sources: &Path = &pages::root().join("tests/live/conformance");
-    let mut go = Command::new("go");
-    go.current_dir(sources)
-        .env("CGO_ENABLED", "0")
-        .env("GOFLAGS", "-mod=readonly")
-        .args(arguments);
-    let output = finish(&mut go)?;
-    if !output.status.success() {
-        bail!("go {} failed: {}", arguments.join(" "), said(&output));
-    }
-    String::from_utf8(output.stdout).context("go prints text")
+    go_module::run("conformance", arguments)
 }

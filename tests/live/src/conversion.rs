@@ -235,7 +235,9 @@ pub fn file_of(
     for host in control_plane_nodes {
         text += &line(host)?;
     }
-    text += "workers:\n  hosts:\n";
+    if !workers.is_empty() {
+        text += "workers:\n  hosts:\n";
+    }
     for host in workers {
         text += &line(host)?;
     }

@@ -1,7 +1,13 @@
 //! An existing cluster that Quorate did not build: `kubeadm init` on one host, workers that joined through its address, Flannel, and a workload.
 //! Start at [`Foreign::make`].
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
 
@@ -85,6 +91,16 @@ pub struct Shape {
     pub before: String,
     /// A script that runs on the control-plane node once the cluster runs.
     pub after: String,
+    /// Its pod network. `None`: Flannel.
+    pub network: Option<PodNetwork>,
+}
+
+/// A pod network that the bundle does not have.
+pub struct PodNetwork {
+    /// An archive with its images.
+    pub images: PathBuf,
+    /// Its objects.
+    pub manifest: String,
 }
 
 /// Host names, which are also the node names, with the last octets of the addresses.
@@ -109,6 +125,7 @@ impl Default for Names {
 pub struct Foreign {
     pub hosts: Bare,
     names: Names,
+    has_flannel: bool,
 }
 
 impl Foreign {
@@ -126,7 +143,11 @@ impl Foreign {
         shape: &Shape,
     ) -> Result<Self> {
         let hosts = Bare::make(stage, name, subnet, &names.empty)?;
-        let foreign = Self { hosts, names };
+        let foreign = Self {
+            hosts,
+            names,
+            has_flannel: shape.network.is_none(),
+        };
         let Names {
             control_plane_node,
             workers,
@@ -134,7 +155,7 @@ impl Foreign {
         } = &foreign.names;
         let nodes = [&[*control_plane_node][..], workers].concat();
         for (host, number) in &nodes {
-            foreign.install(stage, host, *number)?;
+            foreign.install(stage, shape, host, *number)?;
             if let Some(name) = shape.endpoint {
                 let line = format!("{} {name}", foreign.hosts.address(control_plane_node.0)?);
                 foreign
@@ -158,7 +179,7 @@ impl Foreign {
                 .try_for_each(|one| one.join().expect("it does not panic"))
         })?;
         foreign.init(stage, shape)?;
-        foreign.network(stage)?;
+        foreign.network(stage, shape)?;
         // Before the workers join, so that both pods run on the control-plane node.
         stage.wait(
             "cluster DNS runs on the only master",
@@ -205,17 +226,14 @@ impl Foreign {
         let pods = self.on_first_node("kubectl get pods -A --no-headers")?;
         let networks = pods.lines().filter(|line| line.contains("kube-flannel-ds"));
         let runs = |line: &str| line.contains(" 1/1 ") && line.contains(" Running ");
-        Ok(nodes
-            .lines()
-            .filter(|line| line.contains(" Ready "))
-            .count()
-            == names.len()
-            && networks.count() == names.len()
+        let ready = nodes.lines().filter(|line| line.contains(" Ready "));
+        // A Flannel pod also runs before it has reached the API, and then restarts once more.
+        let has_subnet =
+            |(host, _): &(&str, u8)| self.hosts.holds(host, "test -s /run/flannel/subnet.env");
+        Ok(ready.count() == names.len()
             && pods.lines().all(runs)
-            // A Flannel pod also runs before it has reached the API, and then restarts once more.
-            && names
-                .iter()
-                .all(|(host, _)| self.hosts.holds(host, "test -s /run/flannel/subnet.env")))
+            && (!self.has_flannel
+                || (networks.count() == names.len() && names.iter().all(has_subnet))))
     }
 
     /// Runs a script on the control-plane node, with the administrator's kubeconfig.
@@ -225,11 +243,14 @@ impl Foreign {
     }
 
     /// Creates a host with the programs that a package or a cloud image would have installed.
-    fn install(&self, stage: &Stage, host: &str, number: u8) -> Result<()> {
+    fn install(&self, stage: &Stage, shape: &Shape, host: &str, number: u8) -> Result<()> {
         self.hosts.create(host, number)?;
         let disk = self.hosts.disk(host)?;
         for (part, place) in INSTALLED {
             link(&stage.bundle.join(part), &disk.join(place))?;
+        }
+        if let Some(network) = &shape.network {
+            link(&network.images, &disk.join("root/images/network.tar"))?;
         }
         let address = self.hosts.address(host)?;
         for (path, text) in [
@@ -333,10 +354,18 @@ conntrack: {{ maxPerCore: 0 }}
         Ok(())
     }
 
-    fn network(&self, stage: &Stage) -> Result<()> {
+    fn network(&self, stage: &Stage, shape: &Shape) -> Result<()> {
+        if let Some(network) = &shape.network {
+            return self.apply(&network.manifest);
+        }
         let manifest = fs::read_to_string(stage.bundle.join("manifests/kube-flannel.yml"))?
             .replace("${POD_NETWORK}", "10.244.0.0/16")
             .replace(stage.image("flannel")?, &official(stage, "flannel")?);
+        self.apply(&manifest)
+    }
+
+    /// Applies a manifest as the cluster's owner.
+    pub fn apply(&self, manifest: &str) -> Result<()> {
         self.on_first_node(&format!("kubectl apply -f - <<'END'\n{manifest}\nEND"))?;
         Ok(())
     }
@@ -375,7 +404,7 @@ pub fn official_names(stage: &Stage) -> Result<BTreeMap<String, String>> {
 }
 
 /// Creates hard links to the files of a folder. No program writes to them, and three copies of a bundle would need gigabytes.
-fn link(from: &Path, to: &Path) -> Result<()> {
+pub fn link(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to.parent().context("it lies somewhere")?)?;
     let linked = Command::new("cp").arg("-alT").args([from, to]).status()?;
     if linked.success() {
