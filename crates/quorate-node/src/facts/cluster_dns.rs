@@ -71,6 +71,8 @@ pub(crate) struct DnsPods {
     pub nodes: BTreeSet<NodeName>,
     /// How many pods are ready.
     pub ready: u32,
+    /// The name of one of them.
+    pub one_ready: Option<String>,
     /// Why the others are not.
     pub waiting: Vec<String>,
 }
@@ -87,6 +89,7 @@ pub(crate) async fn dns_pods(client: &Client) -> Result<DnsPods, NodesError> {
             (None, Some(node)) => {
                 found.nodes.insert(node.parse()?);
                 found.ready += 1;
+                found.one_ready = pod["metadata"]["name"].as_str().map(str::to_owned);
             }
             (why, _) => found.waiting.extend(why),
         }

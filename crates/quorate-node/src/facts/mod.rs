@@ -65,7 +65,7 @@ use crate::{
 pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};
 pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
-pub(crate) use cluster_dns::{DNS, DRAINED, dns_pods};
+pub(crate) use cluster_dns::{DNS, DRAINED, DnsPods, dns_pods};
 pub(crate) use connections::processes;
 pub(crate) use conversion::{
     CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,

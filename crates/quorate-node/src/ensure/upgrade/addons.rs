@@ -159,7 +159,7 @@ async fn roll_out(
 }
 
 /// The number of new pods and a description, while the rollout of a DaemonSet or Deployment is not complete.
-fn unfinished(object: &Value) -> Option<(u64, String)> {
+pub(in crate::ensure) fn unfinished(object: &Value) -> Option<(u64, String)> {
     let count = |name: &str| object["status"][name].as_u64().unwrap_or(0);
     let (wanted, updated, available) = match object["spec"]["replicas"].as_u64() {
         // Old pods count until they are deleted.

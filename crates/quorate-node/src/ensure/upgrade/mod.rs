@@ -1,7 +1,7 @@
 //! An upgrade on this host. [`staged`] prepares and checks everything; then [`control_plane`], [`addons`] and [`kubelet`] each replace one part, and
 //! put it back if it does not become healthy.
 
-mod addons;
+pub(super) mod addons;
 mod checks;
 pub(super) mod configuration;
 mod control_plane;
