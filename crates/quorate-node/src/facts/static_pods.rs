@@ -48,6 +48,13 @@ const LOG_BYTES_MAX: u64 = 32 << 10;
 /// Number of lines that are read from the kubelet's log. The kubelet repeats its errors every few seconds.
 const KUBELET_LINES_MAX: &str = "300";
 
+/// The messages with which the kubelet exits.
+const KUBELET_EXITS: [&str; 3] = [
+    "\"command failed\"",
+    "\"Failed to start ContainerManager\"",
+    "\"Failed to start cAdvisor\"",
+];
+
 /// Time limit for reading the kubelet's log. A cause is useful, but all other facts become older while this one is collected.
 const JOURNAL_WITHIN: Duration = Duration::from_millis(500);
 
@@ -223,7 +230,11 @@ pub(crate) async fn kubelet_error(tools: &Tools, name: &str) -> Option<String> {
 
 fn about(journal: &str, name: &str) -> Option<String> {
     let pod = format!("{name}-");
-    let matters = |line: &&str| line.contains(&pod) || line.contains("\"command failed\"");
+    let matters = |line: &&str| {
+        // A static pod starts without the API server, so a failed request for its mirror pod is no cause.
+        let is_about_pod = line.contains(&pod) && !line.contains("/api/v1/namespaces/");
+        is_about_pod || KUBELET_EXITS.iter().any(|words| line.contains(words))
+    };
     journal.lines().rev().filter(matters).find_map(error_in)
 }
 
@@ -346,6 +357,10 @@ mod tests {
         let own = "E0101 00:00:00.000000 7 run.go:72] \"command failed\" err=\"failed to run Kubelet: running with swap on is not supported\"\n";
         let error = about(own, "etcd").unwrap();
         assert!(error.contains("swap"), "{error}");
+        let restarting = "E0101 00:00:00.000000 7 kubelet.go:1745] \"Failed to start ContainerManager\" err=\"failed to initialize top level QOS containers\"\n\
+                          E0101 00:00:01.000000 8 status_manager.go:1] \"Failed to get status for pod\" err=\"Get \\\"https://10.0.0.2:6443/api/v1/namespaces/kube-system/pods/etcd-cp2\\\": connection refused\"\n";
+        let cause = "failed to initialize top level QOS containers";
+        assert_eq!(about(restarting, "etcd").unwrap(), cause);
     }
 
     #[test]
