@@ -9,12 +9,12 @@ use std::{
 };
 
 use quorate_base::escape::{self, chain};
-use quorate_local::{Bind, Cluster, ClusterSpec, HostSpec, Local, Opening, Transport};
+use quorate_local::{Bind, Cluster, ClusterSpec, HostSpec, Local, Opening, System, Transport};
 use quorate_plan::{
     InfraState, Intent, Missing, NodeName, Seen,
     observation::{Cgroup, InfraView, MachineKind, Power, Target},
     ports::{self, Feature, Party, Protocol},
-    spec::{Provider, Role},
+    spec::{LocalSystem, Provider, Role},
 };
 use tokio::sync::OnceCell;
 
@@ -94,21 +94,39 @@ impl LocalMachines {
     /// it had been copied to them. Creates nothing yet.
     ///
     /// # Errors
-    /// If the provider in the cluster file is not `local`, or this machine's properties cannot be read.
+    /// If the provider in the cluster file is not `local`, the hosts exist with another system, or this machine's properties cannot be read.
     pub fn new(local: Local, intent: &Intent, bundle: Option<&Path>) -> Result<Self, InfraError> {
         let bad = |detail: String| InfraError {
             what: "local hosts".into(),
             detail,
         };
-        let Provider::Local { subnet } = &intent.spec.provider else {
+        let Provider::Local { subnet, system } = &intent.spec.provider else {
             return Err(bad("expected the provider `local`, seen another".into()));
         };
         let name = intent.spec.name.as_str();
         let mut cluster = ClusterSpec::new(name.parse().map_err(|error| bad(chain(&error)))?);
         cluster.subnet = Some(subnet.parse().map_err(|error| bad(chain(&error)))?);
+        let system = match system {
+            LocalSystem::Debian12 => System::Debian12,
+            LocalSystem::Debian13 => System::Debian13,
+            LocalSystem::Debian14 => System::Debian14,
+            LocalSystem::LikeUbuntu24 => System::LikeUbuntu24,
+            LocalSystem::LikeRocky9 => System::LikeRocky9,
+        };
+        // Why a cluster cannot be opened is reported when it is observed.
+        if let Ok(existing) = local.open(&cluster.name) {
+            existing
+                .expect_system(system)
+                .map_err(|error| bad(chain(&error)))?;
+        }
+        let mut kind = kind_of_this_machine().map_err(|error| bad(chain(&error)))?;
+        kind.swap |= system.reports_swap();
+        if system.needs_cgroup_v2() {
+            kind.cgroup = Cgroup::V2;
+        }
         let inside = format!("/var/lib/quorate/bundles/{}", intent.bundle.id);
         Ok(Self {
-            local,
+            local: local.with_system(system),
             cluster,
             wanted: intent
                 .machines()
@@ -119,7 +137,7 @@ impl LocalMachines {
                 .collect(),
             endpoint_port: intent.spec.endpoint.port,
             shared_address: intent.spec.shared_address(),
-            kind: kind_of_this_machine().map_err(|error| bad(chain(&error)))?,
+            kind,
             bundle: bundle.map(|dir| Bind::read_only(dir, inside)),
             made: OnceCell::new(),
         })

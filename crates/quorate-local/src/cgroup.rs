@@ -28,7 +28,7 @@ const OURS: &str = "quorate-local";
 /// Controllers that hosts get with cgroup v2, if the machine has them.
 const PASSED_ON: [&str; 6] = ["cpuset", "cpu", "io", "memory", "pids", "hugetlb"];
 
-/// The cgroup version of the machine.
+/// The cgroup version of the machine, or of one hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Version {
     V1,
@@ -39,6 +39,7 @@ enum Version {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Hierarchy {
     mount: PathBuf,
+    version: Version,
     controls: Vec<String>,
 }
 
@@ -78,6 +79,7 @@ impl Cgroups {
         if seen(top).is_some_and(|(_, kind, _)| kind == "cgroup2") {
             let hierarchies = vec![Hierarchy {
                 mount: top.to_owned(),
+                version: Version::V2,
                 controls: Vec::new(),
             }];
             return Ok(Cgroups {
@@ -102,6 +104,11 @@ impl Cgroups {
                     .map(str::to_owned);
                 hierarchies.push(Hierarchy {
                     mount: at.clone(),
+                    version: if kind == "cgroup" {
+                        Version::V1
+                    } else {
+                        Version::V2
+                    },
                     controls: controls.collect(),
                 });
             }
@@ -125,6 +132,19 @@ impl Cgroups {
         self.hierarchies
             .iter()
             .find(|h| h.controls.iter().any(|c| c == controller))
+    }
+
+    /// Where a machine with cgroup v1 has also mounted v2, for a host that needs v2. `None`: the machine has only v2.
+    pub(crate) fn v2_beside_v1(&self) -> Result<Option<PathBuf>> {
+        if self.version == Version::V2 {
+            return Ok(None);
+        }
+        match self.hierarchies.iter().find(|h| h.version == Version::V2) {
+            Some(hierarchy) => Ok(Some(hierarchy.mount.clone())),
+            None => Err(Error::NoCgroups {
+                why: "the hosts' system needs cgroup v2, and only v1 is mounted there".to_owned(),
+            }),
+        }
     }
 
     /// The cgroup of a host, which may not exist yet.
@@ -239,6 +259,19 @@ mod tests {
             (Some("/sys/fs/cgroup/unified"), String::new()),
         ];
         assert_eq!(seen, expect);
+    }
+
+    #[test]
+    fn a_host_only_gets_v2_where_it_is_mounted() {
+        let v2 = |mounts: &str| Cgroups::in_mounts(mounts).expect("usable").v2_beside_v1();
+        assert_eq!(
+            v2(V1).expect("beside v1"),
+            Some("/sys/fs/cgroup/unified".into())
+        );
+        let alone = "20 1 0:19 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
+        assert_eq!(v2(alone).expect("alone"), None);
+        let error = v2(&V1.replace("/sys/fs/cgroup/unified", "/mnt/v2")).expect_err("elsewhere");
+        assert!(error.to_string().contains("needs cgroup v2"), "{error}");
     }
 
     #[test]

@@ -22,6 +22,7 @@ use crate::spec::{HostSpec, Uplink};
 use crate::ssh::SshAccess;
 use crate::status::{HostStatus, Power};
 use crate::subnet::Subnet;
+use crate::system::System;
 
 /// Interval between attempts to reach a booting host. An attempt costs a few packets, which stay on the machine.
 const TRY_EVERY: Duration = Duration::from_millis(20);
@@ -104,6 +105,14 @@ impl Cluster {
     /// Whether its hosts can connect beyond the machine.
     pub fn uplink(&self) -> Uplink {
         self.home.record.uplink
+    }
+
+    /// Checks that its hosts have this system.
+    ///
+    /// # Errors
+    /// [`Error::ClusterDiffers`].
+    pub fn expect_system(&self, system: System) -> Result<()> {
+        self.home.record.expect_system(system)
     }
 
     /// The directory with all data of the cluster, accessible only to root.

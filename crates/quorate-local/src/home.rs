@@ -24,6 +24,7 @@ use crate::ssh::{self, SshAccess};
 use crate::status::{HostStatus, Power};
 use crate::store::{self, Lock};
 use crate::subnet::Subnet;
+use crate::system::System;
 use crate::{prepare, process, requirements};
 
 /// The stored data of a cluster, in its `cluster.json`.
@@ -36,6 +37,21 @@ pub(crate) struct Record {
     pub(crate) uplink: Uplink,
     /// The directory of the base image that its hosts use.
     pub(crate) base: PathBuf,
+    /// The system of that image.
+    #[serde(default)]
+    pub(crate) system: System,
+}
+
+impl Record {
+    pub(crate) fn expect_system(&self, wanted: System) -> Result<()> {
+        if wanted == self.system {
+            return Ok(());
+        }
+        Err(Error::ClusterDiffers {
+            name: self.name.clone(),
+            what: format!("system ({}, not {})", self.system.as_str(), wanted.as_str()),
+        })
+    }
 }
 
 /// A cluster in a state directory.
@@ -149,7 +165,14 @@ impl Home {
         )?;
         let mut keys = vec![ssh::public_key(&ssh::identity(&self.ssh_dir()))?];
         keys.extend(spec.authorized_keys.iter().cloned());
-        prepare::lay_out(&upper, spec, subnet, self.record.uplink, &keys)?;
+        prepare::lay_out(
+            &upper,
+            spec,
+            subnet,
+            self.record.uplink,
+            self.record.system,
+            &keys,
+        )?;
         for dir in &spec.data_dirs {
             store::public_dir(&fresh.join("data").join(data_dir_name(dir)))?;
         }
@@ -251,6 +274,10 @@ impl Home {
         }
         // Check again, because paths may have been removed since the host was created, such as an unmounted layer.
         spec.check()?;
+        let only_cgroups = match self.record.system.needs_cgroup_v2() {
+            true => Cgroups::of_this_machine()?.v2_beside_v1()?,
+            false => None,
+        };
         self.ensure_network()?;
         let dir = self.host_dir(host);
         prepare::modules_dir(&dir.join("upper"))?;
@@ -264,6 +291,7 @@ impl Home {
             bridge: self.record.bridge.as_str(),
             binds: binds(&dir, &spec),
             cgroup: &cgroup,
+            only_cgroups,
         };
         let started = launch::start(&launch);
         if started.is_err() {
@@ -481,10 +509,16 @@ mod tests {
             bridge: "qr0".parse().expect("a name"),
             uplink: Uplink::Nat,
             base: "/var/base".into(),
+            system: System::Debian12,
         };
         let text = serde_json::to_string(&record).expect("JSON");
-        let expect = r#"{"name":"demo","key":"demo-0123abcd","subnet":"172.30.7.0/24","bridge":"qr0","uplink":"nat","base":"/var/base"}"#;
+        let expect = r#"{"name":"demo","key":"demo-0123abcd","subnet":"172.30.7.0/24","bridge":"qr0","uplink":"nat","base":"/var/base","system":"debian-12"}"#;
         assert_eq!(text, expect);
+        let released = text.replace(r#","system":"debian-12""#, "");
+        assert_eq!(
+            serde_json::from_str::<Record>(&released).expect("read"),
+            record
+        );
         assert_eq!(serde_json::from_str::<Record>(&text).expect("read"), record);
         assert!(serde_json::from_str::<Record>(&text.replace("qr0", "../x")).is_err());
     }

@@ -49,6 +49,8 @@ pub(crate) struct Launch<'a> {
     /// `SOURCE:TARGET`, and whether it is writable.
     pub(crate) binds: Vec<(String, bool)>,
     pub(crate) cgroup: &'a HostCgroup,
+    /// The one cgroup hierarchy that the host sees, if it must not see the machine's others.
+    pub(crate) only_cgroups: Option<PathBuf>,
 }
 
 /// Quotes text as one word of a shell script.
@@ -112,7 +114,16 @@ impl Launch<'_> {
             self.dir.join("upper").display(),
             self.dir.join("work").display()
         );
-        let nspawn: Vec<_> = self.nspawn().iter().map(|arg| quoted(arg)).collect();
+        let mut nspawn: Vec<_> = self.nspawn().iter().map(|arg| quoted(arg)).collect();
+        if let Some(hierarchy) = &self.only_cgroups {
+            // In another namespace, because the launcher still needs all hierarchies.
+            let script = quoted(r#"mount --bind "$0" /sys/fs/cgroup && exec "$@""#);
+            let hierarchy = quoted_path(hierarchy);
+            nspawn.insert(
+                0,
+                format!("unshare --mount --propagation slave sh -c {script} {hierarchy}"),
+            );
+        }
         format!(
             r#"#!/bin/sh
 set -eu
@@ -269,6 +280,7 @@ mod tests {
             bridge: "qr0",
             binds: vec![("/a:/b".to_owned(), true), ("/c:/d".to_owned(), false)],
             cgroup: &cgroup,
+            only_cgroups: Some("/sys/fs/cgroup/unified".into()),
         };
         let text = launch.script("/run/systemd");
         let file = dir.path().join("launch");

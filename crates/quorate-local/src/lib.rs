@@ -29,7 +29,7 @@
 //!
 //! Modules: `home` implements the operations on one cluster in a state directory. `launch`, `cgroup` and `process`
 //! handle running hosts; `prepare` and `ssh` write a host's files before its first boot. `cuts` filters traffic between
-//! hosts, `machine` manages what all clusters share, and `base` builds the image.
+//! hosts, `machine` manages what all clusters share, and `base` builds the image of a `system`.
 //!
 //! Invariants:
 //! - The cgroup of a host defines which processes belong to it, never a PID stored in a file.
@@ -57,6 +57,7 @@ mod ssh;
 mod status;
 mod store;
 mod subnet;
+mod system;
 
 pub use base::{Base, BaseFacts, BaseProgress, Phase};
 pub use cluster::{Cluster, Entered};
@@ -71,3 +72,4 @@ pub use spec::{Bind, ClusterSpec, HostSpec, Uplink};
 pub use ssh::SshAccess;
 pub use status::{HostStatus, Init, Power};
 pub use subnet::{BadSubnet, Subnet};
+pub use system::System;

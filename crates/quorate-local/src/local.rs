@@ -18,7 +18,7 @@ use crate::requirements;
 use crate::spec::{ClusterSpec, check_path};
 use crate::status::HostStatus;
 use crate::store::{self, Lock};
-use crate::{ssh, subnet::Subnet};
+use crate::{ssh, subnet::Subnet, system::System};
 
 /// The default state directory.
 pub const DEFAULT_DIR: &str = "/var/lib/quorate/local";
@@ -38,6 +38,7 @@ pub struct Local {
     root: PathBuf,
     base: Option<PathBuf>,
     mirror: Option<String>,
+    system: System,
 }
 
 /// What [`Local::destroy`] changed in addition to the cluster itself.
@@ -79,6 +80,7 @@ impl Local {
             root: root.to_owned(),
             base: None,
             mirror: None,
+            system: System::default(),
         })
     }
 
@@ -89,6 +91,12 @@ impl Local {
             base: Some(path.to_owned()),
             ..self
         }
+    }
+
+    /// Selects the system of the image that [`Local::base`] returns.
+    #[must_use]
+    pub fn with_system(self, system: System) -> Local {
+        Local { system, ..self }
     }
 
     /// The state directory.
@@ -110,7 +118,7 @@ impl Local {
         let path = self
             .base
             .clone()
-            .unwrap_or_else(|| self.root.join(format!("base-{}", base::id())));
+            .unwrap_or_else(|| self.root.join(format!("base-{}", base::id(self.system))));
         Base::at(&path).ok()
     }
 
@@ -128,11 +136,27 @@ impl Local {
         blocking(move || {
             if let Some(path) = &local.base {
                 check_path(path)?;
-                return Base::at(path);
+                let base = Base::at(path)?;
+                let (seen, wanted) = (base.facts().system, local.system);
+                if seen != wanted {
+                    return Err(Error::NotABase {
+                        path: path.clone(),
+                        why: format!("expected {}, seen {}", wanted.as_str(), seen.as_str()),
+                    });
+                }
+                return Ok(base);
             }
             local.check()?;
+            if local.system.needs_cgroup_v2() {
+                Cgroups::of_this_machine()?.v2_beside_v1()?;
+            }
             store::private_dir(&local.root)?;
-            base::ensure(&local.root, local.mirror.as_deref(), &mut report)
+            base::ensure(
+                &local.root,
+                local.system,
+                local.mirror.as_deref(),
+                &mut report,
+            )
         })
         .await
     }
@@ -162,7 +186,6 @@ impl Local {
     /// # Errors
     /// The errors of [`Local::check`], [`Error::NameTaken`], [`Error::BridgeTaken`], [`Error::SubnetTaken`],
     /// [`Error::ClusterDiffers`].
-    /// [`Error::ClusterDiffers`].
     pub async fn create(&self, base: &Base, spec: &ClusterSpec) -> Result<Cluster> {
         let (local, base, spec) = (self.clone(), base.clone(), spec.clone());
         blocking(move || local.create_now(&base, &spec)).await
@@ -177,6 +200,7 @@ impl Local {
         let record = match self.record(&spec.name)? {
             Some(record) => {
                 agree(spec, &record.bridge, record.subnet)?;
+                record.expect_system(base.facts().system)?;
                 if spec.uplink != record.uplink {
                     let what = format!(
                         "uplink ({}, not {})",
@@ -217,14 +241,14 @@ impl Local {
                     subnet,
                     ..
                 } = claim;
-                let base = base.path().to_owned();
                 Record {
                     name: spec.name.clone(),
                     key,
                     subnet,
                     bridge,
                     uplink: spec.uplink,
-                    base,
+                    base: base.path().to_owned(),
+                    system: base.facts().system,
                 }
             }
         };
@@ -404,6 +428,7 @@ fn stand_in(name: &ClusterName, claim: &Claim) -> Record {
         bridge: claim.bridge.clone(),
         uplink: crate::spec::Uplink::None,
         base: PathBuf::new(),
+        system: System::default(),
     }
 }
 

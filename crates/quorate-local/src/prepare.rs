@@ -12,9 +12,13 @@ use crate::names::HostName;
 use crate::spec::{HostSpec, Uplink};
 use crate::store;
 use crate::subnet::Subnet;
+use crate::system::System;
 
 /// The directory for Quorate's files inside a host.
 const INSIDE: &str = "usr/local/lib/quorate-local";
+
+/// The address that Ubuntu's installer gives to a host's own name.
+const OWN_NAME_ON_UBUNTU: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 /// Kernel settings without a namespace that services write at startup and then verify. A host gets private files in
 /// their place: the services start, and the machine's settings do not change.
@@ -40,14 +44,30 @@ pub(crate) fn lay_out(
     spec: &HostSpec,
     subnet: Subnet,
     uplink: Uplink,
+    system: System,
     keys: &[String],
 ) -> Result<()> {
     let tree = Tree { top: upper };
     tree.dir("", 0o755)?;
     tree.file("etc/hostname", &format!("{}\n", spec.name), 0o644)?;
-    tree.file("etc/hosts", &hosts_file(&spec.name, spec.address), 0o644)?;
     tree.file("etc/machine-id", &machine_id()?, 0o444)?;
-    tree.file("etc/resolv.conf", &resolv_conf(subnet, uplink)?, 0o644)?;
+    let resolvers = resolv_conf(subnet, uplink)?;
+    if system.has_resolved() {
+        tree.file(
+            "etc/hosts",
+            &hosts_file(&spec.name, OWN_NAME_ON_UBUNTU),
+            0o644,
+        )?;
+        tree.file(
+            "etc/systemd/resolved.conf.d/50-quorate-local.conf",
+            &resolved_conf(&resolvers),
+            0o644,
+        )?;
+        tree.link("etc/resolv.conf", "../run/systemd/resolve/stub-resolv.conf")?;
+    } else {
+        tree.file("etc/hosts", &hosts_file(&spec.name, spec.address), 0o644)?;
+        tree.file("etc/resolv.conf", &resolvers, 0o644)?;
+    }
     tree.dir("root", 0o700)?;
     tree.dir("root/.ssh", 0o700)?;
     tree.file(
@@ -66,9 +86,10 @@ pub(crate) fn lay_out(
     )?;
     tree.file("etc/systemd/system/quorate-local.service", UNIT, 0o644)?;
     tree.dir("etc/systemd/system/sysinit.target.wants", 0o755)?;
-    let link = upper.join("etc/systemd/system/sysinit.target.wants/quorate-local.service");
-    store::remove_file(&link)?;
-    std::os::unix::fs::symlink("../quorate-local.service", &link).during("create", &link)
+    tree.link(
+        "etc/systemd/system/sysinit.target.wants/quorate-local.service",
+        "../quorate-local.service",
+    )
 }
 
 /// Creates the module directory of the running kernel. Programs fail to look up modules without it, and an empty one
@@ -106,6 +127,12 @@ impl Tree<'_> {
         }
         store::write(&self.top.join(path), content.as_bytes(), mode)
     }
+
+    fn link(&self, path: &str, target: &str) -> Result<()> {
+        let link = self.top.join(path);
+        store::remove_file(&link)?;
+        std::os::unix::fs::symlink(target, &link).during("create", &link)
+    }
 }
 
 fn hosts_file(name: &HostName, address: Ipv4Addr) -> String {
@@ -128,6 +155,18 @@ fn resolv_conf(subnet: Subnet, uplink: Uplink) -> Result<String> {
     let machine = store::read_optional(Path::new("/etc/resolv.conf"))?.unwrap_or_default();
     let usable = usable_resolvers(&machine);
     Ok(if usable.is_empty() { nowhere } else { usable })
+}
+
+/// The name servers of a `resolv.conf`, as settings of systemd-resolved.
+fn resolved_conf(resolvers: &str) -> String {
+    let servers: Vec<_> = resolvers
+        .lines()
+        .filter_map(|line| line.strip_prefix("nameserver "))
+        .collect();
+    format!(
+        "[Resolve]\nDNS={}\nFallbackDNS=\nLLMNR=no\nMulticastDNS=no\n",
+        servers.join(" ")
+    )
 }
 
 /// The lines of a `resolv.conf` that are also valid in another network namespace.
@@ -254,6 +293,7 @@ mod tests {
                 &spec,
                 subnet,
                 Uplink::None,
+                System::Debian12,
                 &["ssh-ed25519 AAAA me\n".to_owned()],
             )
             .expect("laid out");

@@ -179,7 +179,8 @@ fn the_least_file_for_local_hosts() {
     assert_eq!(
         spec.provider,
         Provider::Local {
-            subnet: "10.177.64.0/24".into()
+            subnet: "10.177.64.0/24".into(),
+            system: Default::default(),
         }
     );
     assert_eq!(
@@ -200,6 +201,27 @@ fn kube_proxy_is_installed_unless_the_file_says_no() {
     ] {
         let (spec, _) = good(&format!("{least}network: {{ cni: none, {key} }}\n"));
         assert_eq!(spec.network.without_kube_proxy, without, "{key}");
+    }
+}
+
+#[test]
+fn the_system_of_local_hosts_is_only_stored_if_it_is_not_the_default() {
+    let stored = |key: &str| {
+        let text = format!(
+            "apiVersion: quorate/v1\nname: demo\nendpoint: {{ host: api.demo.internal }}\ncontrolPlane: {{ count: 3 }}\nprovider: {{ kind: local, {key} }}\n"
+        );
+        serde_json::to_value(good(&text).0.provider).unwrap()
+    };
+    let released = serde_json::json!({ "local": { "subnet": "10.177.64.0/24" } });
+    assert_eq!(stored(""), released);
+    assert_eq!(stored("system: debian-12"), released);
+    for name in [
+        "debian-13",
+        "debian-14",
+        "like-ubuntu-24.04",
+        "like-rocky-9",
+    ] {
+        assert_eq!(stored(&format!("system: {name}"))["local"]["system"], name);
     }
 }
 

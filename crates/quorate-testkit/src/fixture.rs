@@ -196,6 +196,7 @@ impl Cluster {
             provider: if self.local {
                 Provider::Local {
                     subnet: "10.0.0.0/24".into(),
+                    system: Default::default(),
                 }
             } else {
                 Provider::Ssh

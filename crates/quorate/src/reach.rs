@@ -201,7 +201,7 @@ impl Reach for Ssh {
         let (ways, infra) = match cluster.spec.provider {
             Provider::Local { .. } => {
                 let machines = LocalMachines::new(local()?, intent, bundle.as_deref())
-                    .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+                    .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
                 (machines.ways(), Machines::Local(Box::new(machines)))
             }
             Provider::Ssh | Provider::Terraform { .. } => {

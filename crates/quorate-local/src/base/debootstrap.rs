@@ -113,10 +113,11 @@ pub(super) fn run(
     command
         .args(arguments(source, suite, packages))
         .arg(suite)
-        .arg(rootfs);
-    if let Some(mirror) = &source.mirror {
-        command.arg(mirror);
-    }
+        .arg(rootfs)
+        // An empty word selects the default mirror.
+        .arg(source.mirror.as_deref().unwrap_or_default())
+        // All suites share this script, and an older debootstrap does not know the names of newer ones.
+        .arg("sid");
     command
         .env("PATH", PATH)
         .env("LC_ALL", "C")

@@ -1,7 +1,5 @@
-//! The base image of all hosts: Debian 12, built once per machine with debootstrap and read-only afterwards. Start at
-//! [`Base`]. [`apt`] finds the mirror, [`debootstrap`] runs the program.
-//!
-//! Debian 12 is used because its systemd (252) boots on cgroup v1. From version 258 on, systemd refuses to.
+//! The base image of all hosts with one [`System`]: built once per machine with debootstrap and read-only afterwards.
+//! Start at [`Base`]. [`apt`] finds the mirror, [`debootstrap`] runs the program.
 
 pub(crate) mod apt;
 mod debootstrap;
@@ -12,39 +10,13 @@ use quorate_base::sha256::{Digest, Sha256};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{During, Error, Result};
-use crate::{requirements, store};
+use crate::system::System;
+use crate::{program, requirements, store};
 
 pub use debootstrap::Phase;
 
 /// Increase this when the content of new base images changes for a reason that is not part of [`inputs`].
 const RECIPE: u32 = 1;
-
-const SUITE: &str = "bookworm";
-
-/// Packages in addition to Debian's minimal base: an init system, SSH, tools for machines that run containers, and
-/// Python for Ansible.
-const PACKAGES: &[&str] = &[
-    "ca-certificates",
-    "conntrack",
-    "curl",
-    "dbus",
-    "e2fsprogs",
-    "ethtool",
-    "iproute2",
-    "iptables",
-    "iputils-ping",
-    "keepalived",
-    "kmod",
-    "nftables",
-    "openssh-server",
-    "procps",
-    "python3",
-    "runc",
-    "socat",
-    "sudo",
-    "systemd",
-    "systemd-sysv",
-];
 
 /// Units that would change the machine (trace and debug file systems, kernel modules), wait for a console login, or
 /// start during a measurement.
@@ -83,8 +55,11 @@ pub struct Base {
 /// The metadata of a base image, stored in its `base.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BaseFacts {
-    /// The first 12 hex digits of the SHA-256 of its inputs: recipe, suite, architecture, packages.
+    /// The first 12 hex digits of the SHA-256 of its inputs: recipe, suite, architecture, packages, script.
     pub id: String,
+    /// Its operating system.
+    #[serde(default)]
+    pub system: System,
     /// Debian's version, from the image's `/etc/debian_version`.
     pub debian: String,
     /// The requested packages, without their dependencies.
@@ -137,17 +112,22 @@ impl Base {
 }
 
 /// All inputs of a base image as text: two machines with equal inputs may share an image.
-fn inputs() -> String {
+fn inputs(system: System) -> String {
     let arch = std::env::consts::ARCH;
-    let (packages, masked, removed) = (PACKAGES.join(","), MASKED.join(","), REMOVED.join(","));
+    let (packages, masked, removed) = (
+        system.packages().join(","),
+        MASKED.join(","),
+        REMOVED.join(","),
+    );
+    let (suite, script) = (system.suite(), system.script());
     format!(
-        "recipe {RECIPE}\nsuite {SUITE}\narch {arch}\npackages {packages}\nmasked {masked}\nremoved {removed}\n"
+        "recipe {RECIPE}\nsuite {suite}\narch {arch}\npackages {packages}\nmasked {masked}\nremoved {removed}\n{script}"
     )
 }
 
 /// The ID of the base image that this program builds: a digest of [`inputs`].
-pub(crate) fn id() -> String {
-    format!("{:x}", Sha256::digest(inputs()))[..12].to_owned()
+pub(crate) fn id(system: System) -> String {
+    format!("{:x}", Sha256::digest(inputs(system)))[..12].to_owned()
 }
 
 /// Finds the base image in `root`, or builds it once, which takes about two minutes and 350 MB.
@@ -156,15 +136,20 @@ pub(crate) fn id() -> String {
 /// build removes.
 pub(crate) fn ensure(
     root: &Path,
+    system: System,
     mirror: Option<&str>,
     report: &mut dyn FnMut(BaseProgress),
 ) -> Result<Base> {
-    let id = id();
+    let id = id(system);
     let path = root.join(format!("base-{id}"));
     if path.join("base.json").exists() {
         return Base::at(&path);
     }
-    let lock_file = root.join("locks/base");
+    let lock_file = root.join("locks").join(match system {
+        // Earlier releases build the same image, under this lock.
+        System::Debian12 => "base".to_owned(),
+        _ => format!("base-{id}"),
+    });
     let _lock = match store::Lock::try_exclusive(&lock_file)? {
         Some(lock) => lock,
         None => {
@@ -186,9 +171,17 @@ pub(crate) fn ensure(
     let rootfs = partial.join("rootfs");
     let source = match mirror {
         Some(uri) => apt::Source::given(uri)?,
-        None => apt::Source::of_this_machine(SUITE)?,
+        None => apt::Source::of_this_machine(system.suite())?,
     };
-    debootstrap::run(&source, SUITE, PACKAGES, &partial, &rootfs, report)?;
+    let packages = system.packages();
+    debootstrap::run(
+        &source,
+        system.suite(),
+        &packages,
+        &partial,
+        &rootfs,
+        report,
+    )?;
     report(BaseProgress {
         phase: Phase::Tidying,
         percent: 97,
@@ -200,10 +193,12 @@ pub(crate) fn ensure(
         .during("read", &version)?
         .trim()
         .to_owned();
+    finish(&rootfs, system.script())?;
     let facts = BaseFacts {
         id,
+        system,
         debian,
-        packages: PACKAGES.iter().map(|&p| p.to_owned()).collect(),
+        packages: packages.iter().map(|&p| p.to_owned()).collect(),
     };
     store::write_json(&partial.join("base.json"), &facts)?;
     // A directory at the final path has no base.json here: it is an incomplete copy.
@@ -215,6 +210,13 @@ pub(crate) fn ensure(
         item: String::new(),
     });
     Ok(Base { path, facts })
+}
+
+/// Runs a system's script with the image as its root directory.
+fn finish(rootfs: &Path, script: &str) -> Result<()> {
+    let root = rootfs.to_string_lossy();
+    let script = format!("umask 022\n{script}");
+    program::run_with_input("chroot", &[&root, "sh"], &script).map(drop)
 }
 
 fn tidy(rootfs: &Path) -> Result<()> {
@@ -264,10 +266,16 @@ mod tests {
 
     #[test]
     fn the_id_follows_from_the_inputs_alone() {
-        assert_eq!(id(), id());
-        assert_eq!(id().len(), 12);
-        assert!(inputs().contains("suite bookworm\n"), "{}", inputs());
-        assert!(PACKAGES.is_sorted() && MASKED.is_sorted());
+        let ids = std::collections::BTreeSet::from(System::ALL.map(id));
+        assert_eq!(ids.len(), System::ALL.len());
+        assert!(MASKED.is_sorted());
+        if cfg!(target_arch = "x86_64") {
+            assert_eq!(
+                id(System::default()),
+                "e7ffda61f0aa",
+                "existing images are found"
+            );
+        }
     }
 
     #[test]
@@ -281,11 +289,16 @@ mod tests {
         );
         assert_eq!(err.to_string(), expect);
         let facts = BaseFacts {
-            id: id(),
+            id: id(System::Debian12),
+            system: System::Debian12,
             debian: "12.0".to_owned(),
             packages: Vec::new(),
         };
         store::write_json(&dir.path().join("base.json"), &facts).expect("written");
+        assert_eq!(Base::at(dir.path()).expect("finished").facts(), &facts);
+        let without_system =
+            serde_json::json!({ "id": facts.id, "debian": "12.0", "packages": [] });
+        store::write_json(&dir.path().join("base.json"), &without_system).expect("written");
         assert_eq!(Base::at(dir.path()).expect("finished").facts(), &facts);
     }
 

@@ -59,10 +59,9 @@ async fn join(
         .arg("join")
         .arg("--config")
         .arg(config.path());
-    match settings.kind.cgroup {
-        // kubeadm's system check requires cgroup v2. The kubelet is configured for v1 on purpose.
-        Cgroup::V1 => join = join.arg("--ignore-preflight-errors=SystemVerification"),
-        Cgroup::V2 => {}
+    // kubeadm's system check requires cgroup v2 with its controllers. The kubelet is configured for v1 on purpose, and a local host may have no controllers.
+    if settings.kind.cgroup == Cgroup::V1 || settings.kind.shared_disk {
+        join = join.arg("--ignore-preflight-errors=SystemVerification");
     }
     work.tools.run(join).await?;
     Ok(())

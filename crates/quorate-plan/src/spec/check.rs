@@ -165,6 +165,7 @@ pub(super) fn check(
         provider: match kind {
             ProviderKind::Local => Provider::Local {
                 subnet: subnet?.net.to_string(),
+                system: provider.system.as_ref().map(|system| system.value).unwrap_or_default(),
             },
             ProviderKind::Ssh => Provider::Ssh,
             ProviderKind::Terraform => Provider::Terraform {
@@ -279,6 +280,14 @@ fn keys_of_provider(
                     subnet.span.clone(),
                     "subnet",
                     "only local hosts get a network from quorate",
+                );
+            }
+            if let Some(system) = &provider.system {
+                hosts::no_meaning(
+                    findings,
+                    system.span.clone(),
+                    "system",
+                    "only local hosts get their operating system from quorate",
                 );
             }
         }

@@ -19,6 +19,7 @@ pub mod parse;
 mod raw;
 mod read;
 mod settings;
+mod system;
 mod target_group;
 mod timers;
 mod yaml;
@@ -41,6 +42,7 @@ pub use inventory::{Inventory, Listed};
 pub use packages::{Official, Packages, Proxy};
 pub use parse::{mentions_backups, parse, parse_with};
 pub use raw::schema;
+pub use system::LocalSystem;
 pub use target_group::TargetGroup;
 
 /// The wanted cluster.
@@ -194,6 +196,9 @@ pub enum Provider {
     Local {
         /// Their network.
         subnet: String,
+        /// Their operating system.
+        #[serde(default, skip_serializing_if = "LocalSystem::is_default")]
+        system: LocalSystem,
     },
     /// Existing hosts of the user.
     Ssh,

@@ -13,7 +13,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 pub(super) use super::read::At;
 use super::{
-    BringUp,
+    BringUp, LocalSystem,
     findings::Findings,
     read::{Group, Read, word},
     yaml::Node,
@@ -344,6 +344,8 @@ groups! {
         kind = "kind": required At<ProviderKind>,
         /// The network of local hosts, a /24. Default: 10.177.64.0/24.
         subnet = "subnet": optional At<String>,
+        /// The [operating system](local-hosts.md#systems) of local hosts. It cannot be changed later. Default: `debian-12`.
+        system = "system": optional At<LocalSystem>,
         /// The directory of the Terraform configuration whose output `quorate_cluster` names hosts and endpoint, relative to this file.
         /// Default: the directory of this file.
         directory = "directory": optional At<String>,
