@@ -24,7 +24,7 @@ impl Bare {
         stage.bare(name);
         let runtime = runtime()?;
         let cluster = runtime.block_on(async {
-            let local = Local::from_env(None)?;
+            let local = Local::from_env(None)?.with_system(stage.system);
             let base = local.base(|_| {}).await?;
             let mut spec = ClusterSpec::new(name.parse()?);
             spec.subnet = Some(subnet.parse()?);

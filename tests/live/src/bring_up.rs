@@ -185,7 +185,8 @@ pub fn healthy(stage: &mut Stage, file: &str, within: Duration) -> Result<()> {
     Ok(())
 }
 
-fn drill(stage: &mut Stage, file: &str, which: &[&str]) -> Result<()> {
+/// Runs a drill, and checks its report.
+pub fn drill(stage: &mut Stage, file: &str, which: &[&str]) -> Result<()> {
     let mut arguments = vec!["drill", "run"];
     arguments.extend(which);
     arguments.extend(["-f", file, "-o", "json"]);

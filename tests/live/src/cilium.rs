@@ -1,4 +1,4 @@
-//! Clusters whose pod network is Cilium, from its own chart and in place of kube-proxy: a new one, and one that is converted.
+//! Clusters whose pod network is Cilium, from its own chart: a new one with or without kube-proxy, and one without that is converted.
 
 use std::{fs, thread, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
         self, ACCEPT_OLD_ADDRESS, CONTROL_PLANE, balancer_hosts, endpoint, file_of, pinned,
     },
     foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Names, PodNetwork, Shape, link},
-    judge::Api,
+    judge::{Api, has_nothing_to_do, reach_services},
     killed::{Ended, Place, run_until},
     stage::{Stage, said},
     upgrade::KUBECTL,
@@ -29,8 +29,15 @@ const START_MAX: Duration = Duration::from_secs(240);
 const TRACES: &str =
     "{ ip -brief link; nft list chains; find /sys/fs/bpf; } | grep -i cilium || true";
 
+/// What implements Services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proxy {
+    Cilium,
+    KubeProxy,
+}
+
 /// Creates a cluster behind a shared address, replaces a control-plane node, and removes the worker.
-pub fn create(stage: &mut Stage) -> Result<()> {
+pub fn create(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     const NAME: &str = "live-cilium";
     const SHARED: &str = "172.31.85.9";
     let hosts = Bare::make(stage, NAME, "172.31.85.0/24", &[])?;
@@ -42,12 +49,15 @@ pub fn create(stage: &mut Stage) -> Result<()> {
         hosts.ready(host)?;
     }
     has_own_cgroups(&hosts, FIRST_NODE)?;
-    let chart = manifest(stage, &cilium, &endpoint(NAME))?;
+    let chart = manifest(stage, &cilium, proxy, &endpoint(NAME))?;
     fs::write(stage.directory.join("cilium.yaml"), chart)?;
     let write_file = |stage: &Stage, workers: &[&str]| {
         let balancer = format!("on: controlPlane, address: {SHARED}");
         let file = file_of(stage, &hosts, NAME, &balancer, &CONTROL_PLANE, workers)?;
-        let network = "cni: { manifest: cilium.yaml }, kubeProxy: false";
+        let network = match proxy {
+            Proxy::Cilium => "cni: { manifest: cilium.yaml }, kubeProxy: false",
+            Proxy::KubeProxy => "cni: { manifest: cilium.yaml }",
+        };
         let text = fs::read_to_string(&file)?.replace("cni: none", network);
         fs::write(&file, text + "backups: false\n")?;
         anyhow::Ok(file)
@@ -69,11 +79,11 @@ pub fn create(stage: &mut Stage) -> Result<()> {
         imports.try_for_each(|one| one.join().expect("it does not panic"))
     })?;
     stage.succeed(&apply)?;
-    works(stage, &hosts, file, &nodes)?;
+    works(stage, &hosts, file, proxy, &nodes)?;
     has_nothing_to_do(stage, &apply)?;
 
     stage.succeed(&["replace", "cp-2", "--yes", "-f", file])?;
-    works(stage, &hosts, file, &nodes)?;
+    works(stage, &hosts, file, proxy, &nodes)?;
     let api = Api::of(stage, file, Some((&endpoint(NAME), SHARED)))?;
     api.whole(stage, &hosts, &CONTROL_PLANE, &[WORKER])?;
 
@@ -101,7 +111,7 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
         cluster: "proxy: { disabled: true }\n".to_owned(),
         network: Some(PodNetwork {
             images: cilium.images(),
-            manifest: manifest(stage, &cilium, "172.31.86.11")?,
+            manifest: manifest(stage, &cilium, Proxy::Cilium, "172.31.86.11")?,
         }),
         ..Shape::default()
     };
@@ -136,7 +146,7 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
     );
     conversion::alone(stage, hosts)?;
 
-    foreign.apply(&manifest(stage, &cilium, &endpoint(NAME))?)?;
+    foreign.apply(&manifest(stage, &cilium, Proxy::Cilium, &endpoint(NAME))?)?;
     foreign.on_first_node(
         "for workload in daemonset/cilium deployment/cilium-operator; do kubectl -n kube-system rollout status $workload --timeout=240s; done",
     )?;
@@ -147,7 +157,7 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
         !clients.contains("cilium-agent") && !clients.contains("old-address-stored"),
     );
     stage.succeed(&convert)?;
-    works(stage, hosts, file, &CONTROL_PLANE)?;
+    works(stage, hosts, file, Proxy::Cilium, &CONTROL_PLANE)?;
     let api = conversion::api(stage, hosts, file, NAME)?;
     api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
     has_nothing_to_do(stage, &convert)?;
@@ -159,14 +169,13 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// Cilium's chart, for an API at this host.
-fn manifest(stage: &Stage, cilium: &Cilium, api: &str) -> Result<String> {
-    let values = [
-        "kubeProxyReplacement=true",
-        &format!("k8sServiceHost={api}"),
-        "k8sServicePort=6443",
-        "operator.replicas=1",
-    ];
+/// Cilium's chart. Without kube-proxy, it connects to the API at this host.
+fn manifest(stage: &Stage, cilium: &Cilium, proxy: Proxy, api: &str) -> Result<String> {
+    let host = format!("k8sServiceHost={api}");
+    let mut values = vec!["operator.replicas=1"];
+    if proxy == Proxy::Cilium {
+        values.extend(["kubeProxyReplacement=true", &host, "k8sServicePort=6443"]);
+    }
     cilium.manifest(stage, &values)
 }
 
@@ -183,7 +192,7 @@ fn has_own_cgroups(hosts: &Bare, host: &str) -> Result<()> {
 }
 
 /// Checks the agents, and connections to pods and Services from each of these nodes.
-fn works(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> Result<()> {
+fn works(stage: &mut Stage, hosts: &Bare, file: &str, proxy: Proxy, nodes: &[&str]) -> Result<()> {
     let get = |what: &str| hosts.run(FIRST_NODE, &format!("{KUBECTL} -n kube-system get {what}"));
     let count = nodes.len().to_string();
     stage.wait("each node has a ready agent", START_MAX, |_| {
@@ -191,7 +200,11 @@ fn works(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> Result<
     });
     healthy(stage, file, START_MAX)?;
     let has_kube_proxy = get("daemonsets -o name")?.contains("kube-proxy");
-    stage.check("the cluster has no kube-proxy", !has_kube_proxy);
+    stage.check_eq(
+        "the cluster has kube-proxy only if Cilium does not replace it",
+        &has_kube_proxy,
+        &(proxy == Proxy::KubeProxy),
+    );
     for node in nodes {
         stage.wait(
             &format!("{node} reaches both pods of cluster DNS"),
@@ -206,24 +219,5 @@ fn works(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> Result<
         );
     }
     reach_services(stage, hosts, nodes);
-    Ok(())
-}
-
-/// Checks that these nodes reach the API and cluster DNS at the addresses of their Services. Ten responses in a row show that no endpoint is dead.
-fn reach_services(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
-    // Cilium's Services only work for processes in the host's cgroups.
-    let script = "systemd-run --quiet --pipe --wait sh -ec 'for _ in 1 2 3 4 5 6 7 8 9 10; do
-        curl -sfk -m 3 https://10.96.0.1/healthz; curl -sf -m 3 -o /dev/null http://10.96.0.10:9153/metrics
-    done'";
-    for node in nodes {
-        let what = format!("{node} reaches the Services of the API and of cluster DNS");
-        stage.wait(&what, START_MAX, |_| hosts.holds(node, script));
-    }
-}
-
-fn has_nothing_to_do(stage: &mut Stage, command: &[&str]) -> Result<()> {
-    let again = said(&stage.succeed(command)?).to_lowercase();
-    let what = format!("`{}` has nothing to do", command[0]);
-    stage.check(&what, again.contains("nothing to do"));
     Ok(())
 }

@@ -1,18 +1,17 @@
-//! Installs and upgrades official components with dnf, on a Debian host that behaves like Rocky Linux 9: it has that system's release files, Debian's builds of dnf and
-//! rpm, and neither apt nor runc. Unsigned and forged packages are refused.
+//! Installs and upgrades official components with dnf, on a host that behaves like Rocky Linux 9 and has no runc.
+//! Unsigned and forged packages are refused.
 
-use std::{fs, process::Command};
+use std::fs;
 
 use anyhow::Result;
+use quorate_local::System;
 use serde_json::Value;
 
 use crate::{
-    apt_repository::run as run_here,
     bare::Bare,
     conversion::pinned,
-    file_server::FileServer,
     judge::Api,
-    official_repository::{Revision, base_of_hosts, check_runtime, rolls_back_runtime},
+    official_repository::{Revision, check_runtime, rolls_back_runtime},
     registry::Registry,
     rpm_repository::{RpmRepositories, Signer},
     stage::{Stage, said},
@@ -27,25 +26,11 @@ const ENDPOINT: &str = "api.live-dnf.internal";
 const BALANCER: &str = "172.31.89.201";
 const NODE: &str = "cp-1";
 
-/// Unpacks the Debian packages in `/root/dnf.tar`, and removes what Rocky Linux lacks. Debian's rpm keeps its database in the user's home.
-const LIKE_ROCKY: &str = r#"
-mkdir /root/dnf; tar -C /root/dnf -xf /root/dnf.tar
-for package in /root/dnf/*.deb; do dpkg-deb --fsys-tarfile "$package" | tar -C / --keep-directory-symlink -x; done
-/sbin/ldconfig
-mkdir -p /etc/rpm /var/lib/rpm /etc/dnf/vars /etc/yum.repos.d
-echo '%_dbpath /var/lib/rpm' >/etc/rpm/macros
-echo 9 >/etc/dnf/vars/releasever
-printf 'ID="rocky"\nID_LIKE="rhel centos fedora"\nVERSION_ID="9.6"\nPLATFORM_ID="platform:el9"\n' >/usr/lib/os-release
-echo 'Rocky Linux release 9.6' >/etc/redhat-release
-rm -rf /root/dnf /root/dnf.tar /usr/bin/apt* /usr/bin/dpkg* /usr/lib/apt /etc/apt /var/lib/dpkg /etc/debian_version /usr/bin/runc /usr/sbin/runc
-rpm --initdb
-dnf --version
-"#;
-
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
+    stage.system = System::LikeRocky9;
     let hosts = Bare::make(stage, NAME, SUBNET, &[(NODE, 11), ("lb-1", 201)])?;
-    like_rocky(stage, &hosts)?;
+    hosts.run(NODE, "rm -f /usr/bin/runc /usr/sbin/runc")?;
     let repositories = RpmRepositories::make(stage, GATEWAY.into())?;
     let registry = Registry::start_with(stage, GATEWAY.into(), NEW)?;
     let file = &cluster_file(stage, &hosts, &repositories, &registry)?;
@@ -126,36 +111,6 @@ fn respects_exclusion(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()>
         updates.contains("kubernetes-cni=") && !updates.contains("containerd"),
     );
     hosts.run(NODE, "sed -i /^exclude=/d /etc/dnf/dnf.conf")?;
-    Ok(())
-}
-
-/// The host has no uplink, so this machine's apt downloads what the host lacks for dnf.
-fn like_rocky(stage: &Stage, hosts: &Bare) -> Result<()> {
-    let place = stage.directory.join("dnf");
-    let packages = place.join("packages");
-    fs::create_dir_all(packages.join("partial"))?;
-    let status = base_of_hosts()?.join("var/lib/dpkg/status");
-    let options = [
-        format!("Dir::State::status={}", status.display()),
-        format!("Dir::Cache::archives={}", packages.display()),
-        "Dir::Cache::pkgcache=".to_owned(),
-        "Debug::NoLocking=1".to_owned(),
-        "APT::Sandbox::User=root".to_owned(),
-    ];
-    run_here(
-        Command::new("apt-get")
-            .args(options.iter().flat_map(|option| ["-o", option]))
-            .args(["--yes", "--download-only", "--no-install-recommends"])
-            .args(["install", "dnf", "rpm"]),
-    )?;
-    let tar = ["-cf", "../dnf.tar", "."];
-    run_here(Command::new("tar").current_dir(&packages).args(tar))?;
-    let server = FileServer::start(place, GATEWAY.into())?;
-    let fetch = format!(
-        "curl -fsS -o /root/dnf.tar http://{}/dnf.tar",
-        server.address
-    );
-    hosts.run(NODE, &format!("{fetch}{LIKE_ROCKY}"))?;
     Ok(())
 }
 

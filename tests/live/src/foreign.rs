@@ -35,6 +35,8 @@ const CONTAINERD: &str = "version = 3
 sandbox = \"PAUSE\"
 [plugins.\"io.containerd.cri.v1.runtime\"]
 restrict_oom_score_adj = true
+[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.runc.options]
+SystemdCgroup = SYSTEMD
 ";
 
 const CONTAINERD_UNIT: &str = "[Unit]
@@ -256,7 +258,9 @@ impl Foreign {
         for (path, text) in [
             (
                 "etc/containerd/config.toml",
-                CONTAINERD.replace("PAUSE", &official(stage, "pause")?),
+                CONTAINERD
+                    .replace("PAUSE", &official(stage, "pause")?)
+                    .replace("SYSTEMD", &stage.system.needs_cgroup_v2().to_string()),
             ),
             (
                 "etc/systemd/system/containerd.service",
@@ -314,6 +318,10 @@ impl Foreign {
         } else {
             "failSwapOn: false\n"
         };
+        let driver = match stage.system.needs_cgroup_v2() {
+            true => "systemd",
+            false => "cgroupfs",
+        };
         let etcd = match shape.etcd.as_str() {
             "" => String::new(),
             etcd => format!("etcd:\n  local:\n{etcd}"),
@@ -334,7 +342,7 @@ kubernetesVersion: v{kubernetes}
 {endpoint}{cluster}---
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
-cgroupDriver: cgroupfs
+cgroupDriver: {driver}
 failCgroupV1: false
 imageGCHighThresholdPercent: 100
 {swap}{kubelet}---

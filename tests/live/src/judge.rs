@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::{bare::Bare, stage::Stage};
+use crate::{
+    bare::Bare,
+    stage::{Stage, said},
+};
 
 /// Runs etcdctl on a control-plane node, with that node's certificates.
 pub const ETCDCTL: &str = "ETCDCTL_API=3 etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \
@@ -227,4 +230,26 @@ pub fn same(stage: &mut Stage, what: &str, after: &BTreeSet<String>, before: &BT
     for line in lines.take(20) {
         stage.say(&format!("        {line}"));
     }
+}
+
+/// Checks that these nodes reach the API and cluster DNS at the addresses of their Services. Ten responses in a row show that no endpoint is dead.
+pub fn reach_services(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
+    // Cilium's Services only work for processes in the host's cgroups.
+    let script = "systemd-run --quiet --pipe --wait sh -ec 'for _ in 1 2 3 4 5 6 7 8 9 10; do
+        curl -sfk -m 3 https://10.96.0.1/healthz; curl -sf -m 3 -o /dev/null http://10.96.0.10:9153/metrics
+    done'";
+    for node in nodes {
+        let what = format!("{node} reaches the Services of the API and of cluster DNS");
+        stage.wait(&what, Duration::from_secs(240), |_| {
+            hosts.holds(node, script)
+        });
+    }
+}
+
+/// Checks that a command finds nothing to do.
+pub fn has_nothing_to_do(stage: &mut Stage, command: &[&str]) -> Result<()> {
+    let again = said(&stage.succeed(command)?).to_lowercase();
+    let what = format!("`{}` has nothing to do", command[0]);
+    stage.check(&what, again.contains("nothing to do"));
+    Ok(())
 }

@@ -81,6 +81,7 @@ mod settings;
 mod shared_address;
 mod ssh_serial;
 mod stage;
+mod systems;
 mod tune;
 mod upgrade;
 mod upgrade_converted;

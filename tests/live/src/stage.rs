@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use quorate_local::System;
 use quorate_testkit::conform::{DECISIONS_FILE, Dated, Found, Happened, follow_runs};
 use serde_json::Value;
 
@@ -28,6 +29,8 @@ pub struct Stage {
     manifest: Value,
     /// The case's own directory, with cluster files and XDG directories.
     pub directory: PathBuf,
+    /// The system of the bare hosts that the case creates.
+    pub system: System,
     passed: usize,
     failed: usize,
     began: Instant,
@@ -59,6 +62,7 @@ pub fn perform(name: &'static str, run: fn(&mut Stage) -> Result<()>) -> Result<
         bundle,
         manifest: serde_json::from_slice(&manifest)?,
         directory: directory.path().to_path_buf(),
+        system: System::default(),
         passed: 0,
         failed: 0,
         began: Instant::now(),
