@@ -79,6 +79,7 @@ pub(crate) fn given(what: &InfraState) -> InfraError {
 #[derive(Debug)]
 pub struct LocalMachines {
     local: Local,
+    system: System,
     cluster: ClusterSpec,
     wanted: BTreeMap<NodeName, (IpAddr, Role)>,
     endpoint_port: u16,
@@ -94,7 +95,7 @@ impl LocalMachines {
     /// it had been copied to them. Creates nothing yet.
     ///
     /// # Errors
-    /// If the provider in the cluster file is not `local`, the hosts exist with another system, or this machine's properties cannot be read.
+    /// If the provider in the cluster file is not `local`, or this machine's properties cannot be read.
     pub fn new(local: Local, intent: &Intent, bundle: Option<&Path>) -> Result<Self, InfraError> {
         let bad = |detail: String| InfraError {
             what: "local hosts".into(),
@@ -113,12 +114,6 @@ impl LocalMachines {
             LocalSystem::LikeUbuntu24 => System::LikeUbuntu24,
             LocalSystem::LikeRocky9 => System::LikeRocky9,
         };
-        // Why a cluster cannot be opened is reported when it is observed.
-        if let Ok(existing) = local.open(&cluster.name) {
-            existing
-                .expect_system(system)
-                .map_err(|error| bad(chain(&error)))?;
-        }
         let mut kind = kind_of_this_machine().map_err(|error| bad(chain(&error)))?;
         kind.swap |= system.reports_swap();
         if system.needs_cgroup_v2() {
@@ -127,6 +122,7 @@ impl LocalMachines {
         let inside = format!("/var/lib/quorate/bundles/{}", intent.bundle.id);
         Ok(Self {
             local: local.with_system(system),
+            system,
             cluster,
             wanted: intent
                 .machines()
@@ -141,6 +137,16 @@ impl LocalMachines {
             bundle: bundle.map(|dir| Bind::read_only(dir, inside)),
             made: OnceCell::new(),
         })
+    }
+
+    /// Checks that hosts which exist have the system of the cluster file.
+    ///
+    /// # Errors
+    /// If they have another one.
+    pub fn expect_system(&self) -> Result<(), quorate_local::Error> {
+        // Why a cluster cannot be opened is reported when it is observed.
+        let existing = self.local.open(&self.cluster.name);
+        existing.map_or(Ok(()), |cluster| cluster.expect_system(self.system))
     }
 
     /// How to connect to the hosts. A host's key is created with the host, so the data is looked up when it is first needed.

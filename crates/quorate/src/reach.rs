@@ -201,6 +201,9 @@ impl Reach for Ssh {
         let (ways, infra) = match cluster.spec.provider {
             Provider::Local { .. } => {
                 let machines = LocalMachines::new(local()?, intent, bundle.as_deref())
+                    .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+                machines
+                    .expect_system()
                     .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
                 (machines.ways(), Machines::Local(Box::new(machines)))
             }
