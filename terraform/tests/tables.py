@@ -77,7 +77,8 @@ def ports(matrix):
     lines = ["", "## Ports", "", "| to | port | from | only with | |", "|---|---|---|---|---|"]
     for rule in matrix["rules"]:
         port = str(rule["first"]) if rule["first"] == rule["last"] else f"{rule['first']}–{rule['last']}"
-        lines.append(f"| {rule['to']} | {port}/{rule['protocol']} | {', '.join(rule['from'])} | {rule.get('when', '')} | {cell(rule['why'])} |")
+        what = f"IP protocol {rule['protocol']}" if rule["first"] is None else f"{port}/{rule['protocol']}"
+        lines.append(f"| {rule['to']} | {what} | {', '.join(rule['from'])} | {rule.get('when', '')} | {cell(rule['why'])} |")
     lines += ["", "Closed to clients outside the cluster, since they listen on the loopback address or are meant to: " + ", ".join(f"{each['port']} ({each['name']})" for each in matrix["loopback"]) + "."]
     return lines
 

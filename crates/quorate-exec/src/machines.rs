@@ -14,7 +14,7 @@ use quorate_plan::{
     InfraState, Intent, Missing, NodeName, Seen,
     observation::{Cgroup, InfraView, MachineKind, Power, Target},
     ports::{self, Feature, Party, Protocol},
-    spec::{LocalSystem, Provider, Role},
+    spec::{Cni, LocalSystem, Provider, Role},
 };
 use tokio::sync::OnceCell;
 
@@ -84,6 +84,8 @@ pub struct LocalMachines {
     wanted: BTreeMap<NodeName, (IpAddr, Role)>,
     endpoint_port: u16,
     shared_address: Option<IpAddr>,
+    /// What the pod network needs of the port matrix.
+    pod_network: &'static [Feature],
     kind: MachineKind,
     bundle: Option<Bind>,
     /// The local cluster. A run opens or creates it once, even if several hosts wait for it.
@@ -133,6 +135,7 @@ impl LocalMachines {
                 .collect(),
             endpoint_port: intent.spec.endpoint.port,
             shared_address: intent.spec.shared_address(),
+            pod_network: features_of(&intent.spec.network.cni),
             kind,
             bundle: bundle.map(|dir| Bind::read_only(dir, inside)),
             made: OnceCell::new(),
@@ -281,7 +284,8 @@ impl LocalMachines {
             Some(IpAddr::V4(address)) => Some(address),
             Some(IpAddr::V6(_)) | None => None,
         };
-        Ok(openings(&roles, self.endpoint_port, shared))
+        let port = self.endpoint_port;
+        Ok(openings(&roles, port, shared, self.pod_network))
     }
 
     /// Cuts the power of a host, without a shutdown. Afterwards no component runs on it.
@@ -363,18 +367,27 @@ impl Infra for LocalMachines {
 /// The row of the port matrix for the address that control-plane nodes share.
 const SHARED_ADDRESS: &str = "shared-address";
 
+/// The optional rows that a pod network may need. The TCP and UDP ports of all others are open between nodes anyway.
+fn features_of(cni: &Cni) -> &'static [Feature] {
+    match cni {
+        Cni::Flannel => &[Feature::Vxlan],
+        Cni::None | Cni::Manifest { .. } => &[Feature::Vxlan, Feature::IpInIp],
+    }
+}
+
 /// The port matrix between hosts with these roles.
 fn openings(
     roles: &BTreeMap<Ipv4Addr, Role>,
     endpoint_port: u16,
     shared: Option<Ipv4Addr>,
+    pod_network: &[Feature],
 ) -> Vec<Opening> {
     const ROLES: [Role; 3] = [Role::ControlPlane, Role::Worker, Role::Balancer];
     let of = |role: Role| -> BTreeSet<Ipv4Addr> {
         let all = roles.iter().filter(|(_, other)| **other == role);
         all.map(|(address, _)| *address).collect()
     };
-    let mut features = vec![Feature::Vxlan];
+    let mut features = pod_network.to_vec();
     features.extend(shared.map(|_| Feature::SharedAddress));
     let mut all = Vec::new();
     for (from, to) in ROLES
@@ -400,6 +413,7 @@ fn openings(
                     Protocol::Tcp => Transport::Tcp,
                     Protocol::Udp => Transport::Udp,
                     Protocol::Vrrp => Transport::Vrrp,
+                    Protocol::IpInIp => Transport::IpInIp,
                 },
                 first,
                 last,
@@ -450,7 +464,8 @@ mod tests {
             (address(12), Role::ControlPlane),
             (address(21), Role::Worker),
         ]);
-        let all = openings(&roles, 443, Some(address(9)));
+        let flannel = features_of(&Cni::Flannel);
+        let all = openings(&roles, 443, Some(address(9)), flannel);
         let open = |from, to, port: u16| {
             all.iter().any(|opening| {
                 opening.transport == Transport::Tcp
@@ -493,7 +508,15 @@ mod tests {
             })
         };
         assert!(moves(11, &all) && !moves(21, &all) && !moves(10, &all));
-        assert!(!moves(11, &openings(&roles, 443, None)));
+        assert!(!moves(11, &openings(&roles, 443, None, flannel)));
+
+        let tunnels = |all: &[Opening]| -> BTreeSet<Ipv4Addr> {
+            let rows = all.iter().filter(|row| row.transport == Transport::IpInIp);
+            rows.flat_map(|row| &row.from | &row.to).collect()
+        };
+        assert_eq!(tunnels(&all), [].into());
+        let own = openings(&roles, 443, None, features_of(&Cni::None));
+        assert_eq!(tunnels(&own), [11, 12, 21].map(address).into());
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub enum Transport {
     Udp,
     /// VRRP: IP protocol 112, which has no ports.
     Vrrp,
+    /// IP in IP: IP protocol 4, which has no ports.
+    IpInIp,
 }
 
 /// Allows some hosts to connect to others. Addresses identify the hosts, so an opening can exist before its hosts do.
@@ -80,6 +82,7 @@ fn rules(bridge: &BridgeName, openings: &[Opening]) -> String {
             Transport::Tcp => format!("tcp dport {ports}"),
             Transport::Udp => format!("udp dport {ports}"),
             Transport::Vrrp => "ip protocol 112".to_owned(),
+            Transport::IpInIp => "ip protocol 4".to_owned(),
         };
         text.push_str(&format!(
             "    ip saddr {{ {} }} ip daddr {{ {} }} {what} accept\n",
@@ -135,6 +138,7 @@ mod tests {
             opening(&[], Transport::Tcp, 22, 22),
             opening(&[21], Transport::Udp, 30000, 32767),
             opening(&[12], Transport::Vrrp, 0, 0),
+            opening(&[12], Transport::IpInIp, 0, 0),
         ];
         let expect = "table bridge quorate_qr0_open\ndelete table bridge quorate_qr0_open\ntable bridge quorate_qr0_open {\n  chain forward {\n    \
                       type filter hook forward priority filter; policy accept;\n    \
@@ -146,6 +150,7 @@ mod tests {
                       ip saddr { 172.30.7.11, 172.30.7.12 } ip daddr { 172.30.7.11 } tcp dport 2380 accept\n    \
                       ip saddr { 172.30.7.11, 172.30.7.12 } ip daddr { 172.30.7.21 } udp dport 30000-32767 accept\n    \
                       ip saddr { 172.30.7.11, 172.30.7.12 } ip daddr { 172.30.7.12 } ip protocol 112 accept\n    \
+                      ip saddr { 172.30.7.11, 172.30.7.12 } ip daddr { 172.30.7.12 } ip protocol 4 accept\n    \
                       counter drop\n  }\n}\n";
         assert_eq!(rules(&BridgeName::numbered(0), &openings), expect);
     }

@@ -76,16 +76,23 @@ pub enum Protocol {
     Udp,
     /// IP protocol 112. It has no ports, so they are 0 here.
     Vrrp,
+    /// IP protocol 4, without ports too.
+    IpInIp,
 }
 
 impl Protocol {
-    /// `tcp`, `udp` or `vrrp`.
+    /// `tcp`, `udp`, or the number of another protocol, as security groups name them.
     pub fn name(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
             Self::Udp => "udp",
-            Self::Vrrp => "vrrp",
+            Self::Vrrp => "112",
+            Self::IpInIp => "4",
         }
+    }
+
+    fn has_ports(self) -> bool {
+        matches!(self, Self::Tcp | Self::Udp)
     }
 }
 
@@ -104,6 +111,8 @@ pub enum Feature {
     Calico,
     /// A pod network that speaks BGP.
     Bgp,
+    /// A pod network that uses IP in IP.
+    IpInIp,
     /// A pod network inside WireGuard.
     Wireguard,
     /// Package mirrors without TLS.
@@ -122,6 +131,7 @@ impl Feature {
             Self::Cilium => "cilium",
             Self::Calico => "calico",
             Self::Bgp => "bgp",
+            Self::IpInIp => "ip_in_ip",
             Self::Wireguard => "wireguard",
             Self::HttpPackages => "http_packages",
             Self::SharedAddress => "shared_address",
@@ -226,6 +236,7 @@ openings! {
     "calico-vxlan": Node => Node, Udp 4789..=4789, with Calico, "Calico with VXLAN";
     "calico-typha": Node => Node, Tcp 5473..=5473, with Calico, "the agents of Calico connect to Typha";
     "bgp": Node => Node, Tcp 179..=179, with Bgp, "a pod network that speaks BGP";
+    "ip-in-ip": Node => Node, IpInIp 0..=0, with IpInIp, "the default of Calico; unauthenticated, like VXLAN";
     "wireguard": Node => Node, Udp 51820..=51820, with Wireguard, "a pod network inside WireGuard";
     "nodes-tcp-low": Node => Node, Tcp 1..=21, "node-to-node traffic, as Kubernetes expects: node ports, kubelets, pods in the host's network; SSH and etcd stay closed";
     "nodes-tcp": Node => Node, Tcp 23..=2378, "as above";
@@ -253,7 +264,7 @@ loopback! {
 impl Opening {
     /// `6443`, or `30000–32767`. Empty for a protocol without ports.
     pub fn ports(&self) -> String {
-        if self.protocol == Protocol::Vrrp {
+        if !self.protocol.has_ports() {
             return String::new();
         }
         match self.first == self.last {
@@ -306,14 +317,16 @@ pub fn terraform() -> String {
         let when = row.when.map_or_else(String::new, |feature| {
             format!("\"when\": {}, ", text(feature.name()))
         });
+        // AWS drops the ports of other protocols, and every later plan would show that as a change.
+        let port = |port: u16| json(&row.protocol.has_ports().then_some(port)).expect("a number is JSON");
         format!(
             "    {{ \"name\": {}, \"from\": [{}], \"to\": {}, \"protocol\": {}, \"first\": {}, \"last\": {}, {when}\"why\": {} }}",
             text(row.name),
             from.join(", "),
             text(row.to.name()),
             text(row.protocol.name()),
-            row.first,
-            row.last,
+            port(row.first),
+            port(row.last),
             text(row.why)
         )
     });

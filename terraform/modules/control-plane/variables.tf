@@ -350,13 +350,13 @@ variable "egress_cidrs" {
 }
 
 variable "port_features" {
-  description = "Optional rows of the port matrix to enable: `vxlan` (Flannel or Cilium), `cilium`, `calico`, `bgp`, `wireguard`, `metrics_server`, `http_packages` (package mirrors without TLS)."
+  description = "Optional rows of the port matrix to enable: `vxlan` (Flannel or Cilium), `cilium`, `calico`, `bgp`, `ip_in_ip`, `wireguard`, `metrics_server`, `http_packages` (package mirrors without TLS)."
   type        = set(string)
   default     = ["vxlan", "http_packages"]
 
   validation {
-    condition     = alltrue([for feature in var.port_features : contains(["vxlan", "cilium", "calico", "bgp", "wireguard", "metrics_server", "http_packages"], feature)])
-    error_message = "Expected vxlan, cilium, calico, bgp, wireguard, metrics_server or http_packages."
+    condition     = alltrue([for feature in var.port_features : contains(["vxlan", "cilium", "calico", "bgp", "ip_in_ip", "wireguard", "metrics_server", "http_packages"], feature)])
+    error_message = "Expected vxlan, cilium, calico, bgp, ip_in_ip, wireguard, metrics_server or http_packages."
   }
 }
 

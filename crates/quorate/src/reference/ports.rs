@@ -20,6 +20,7 @@ pub fn reference() -> String {
             match row.protocol {
                 Protocol::Tcp | Protocol::Udp => format!("{}/{}", row.ports(), row.protocol.name()),
                 Protocol::Vrrp => "IP protocol 112 (VRRP)".to_owned(),
+                Protocol::IpInIp => "IP protocol 4".to_owned(),
             },
             from.join(", "),
             row.when.map_or("", only_with),
@@ -31,7 +32,7 @@ pub fn reference() -> String {
         "\nThe rows from all nodes to all nodes overlap with narrower rows. For a minimal firewall, use the narrower rows: they list the ports that \
          the cluster itself requires. Control-plane nodes also [copy scheduled backups](backup.md#copies) to each other's port 2382/tcp, if it is open.\n\n\
          A host firewall must also allow the pod network wherever this table lists all nodes, because pods connect to their own node from their pod \
-         address. It must forward packets from and to the pod network as well. No row allows IP in IP, so configure Calico with VXLAN.\n\n\
+         address. It must forward packets from and to the pod network as well.\n\n\
          Local hosts have the same rules between each other, so tests with them include these rules.\n\n\
          ## Closed to clients outside the cluster\n\nThese services listen on the loopback address.\n\n| on | port | what |\n|---|---|---|\n",
     );
@@ -70,6 +71,7 @@ fn only_with(feature: Feature) -> &'static str {
         Feature::Cilium => "Cilium",
         Feature::Calico => "Calico",
         Feature::Bgp => "BGP",
+        Feature::IpInIp => "IP in IP",
         Feature::Wireguard => "WireGuard",
         Feature::HttpPackages => "package mirrors without TLS",
         Feature::SharedAddress => "`balancer.on: controlPlane`",

@@ -107,6 +107,22 @@ run "other_pod_networks_open_other_ports" {
   }
 }
 
+run "ip_in_ip_has_no_ports" {
+  command = plan
+
+  variables {
+    port_features = ["calico", "bgp", "ip_in_ip"]
+  }
+
+  assert {
+    condition = alltrue([
+      for rule in [aws_vpc_security_group_ingress_rule.role["ip-in-ip/node"], aws_vpc_security_group_egress_rule.role["ip-in-ip/node"]] :
+      rule.ip_protocol == "4" && rule.from_port == null && rule.to_port == null
+    ])
+    error_message = "Nodes send and accept IP protocol 4."
+  }
+}
+
 run "public_without_networks_is_refused" {
   command = plan
   variables {
