@@ -1,9 +1,15 @@
 //! A cluster that is highly available already: `kubeadm init` and `kubeadm join --control-plane` behind its owner's load balancer. Quorate takes it over
 //! without a restart. Then its first control-plane node is lost for good, and another host replaces it.
 
-use std::{collections::BTreeMap, fs, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use serde_json::json;
 
 use crate::{
     bare::Bare,
@@ -11,7 +17,7 @@ use crate::{
     conversion::{Before, endpoint, pinned},
     convert_ways::{LB, server},
     foreign::{FIRST_NODE, Foreign, Names, Shape},
-    judge::{members, voters},
+    judge::{ETCDCTL, members, voters},
     nlb::{balancer_of_its_owner, lead},
     restore,
     stage::{Stage, said},
@@ -74,6 +80,15 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
         "it is ready to be managed",
         said(&adopted).contains("highly available, and ready to be managed"),
     );
+    let report = said(&adopted);
+    stage.say(&report);
+    let upgrade = report
+        .lines()
+        .find(|line| line.trim().starts_with("upgrade "));
+    stage.check(
+        "an upgrade only lacks components",
+        upgrade.is_some_and(|line| line.contains("ready after 1 fix: `components")),
+    );
     Ok((foreign, file))
 }
 
@@ -87,6 +102,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     // Its pods may all run on one node.
     before.unharmed_but(stage, &foreign, &["coredns"])?;
+
+    lint_knows_the_nodes(stage, hosts, &file)?;
 
     // The first control-plane node is gone, with its disk.
     hosts.power_off(FIRST_NODE)?;
@@ -106,9 +123,15 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     fs::write(&file, new)?;
     pinned(stage, hosts, &file, &["cp-4"])?;
     resolves(hosts, &["cp-4"])?;
-    stage.succeed(&[
+    let began = Instant::now();
+    let replaced = stage.succeed(&[
         "replace", FIRST_NODE, "--with", "cp-4", "--yes", "-f", &file,
     ])?;
+    stage.say(&said(&replaced));
+    stage.say(&format!(
+        "the replacement took {} s",
+        began.elapsed().as_secs()
+    ));
     forward_to(hosts, &["cp-2", "cp-3", "cp-4"])?;
     healthy(stage, &file, Duration::from_secs(120))?;
     stage.check_eq(
@@ -159,7 +182,60 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "its new node has the settings of the backup",
         hosts.holds("cp-5", flag),
     );
+    repairs_and_removes(stage, hosts, &file)
+}
+
+/// `lint` finds the control-plane nodes of a Terraform plan by their addresses, although they have no tags of Quorate.
+fn lint_knows_the_nodes(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    for (host, exit) in [("cp-2", 3), ("w-1", 0)] {
+        let before = json!({ "id": "i-1", "private_ip": hosts.address(host)? });
+        let destroy = json!({
+            "address": "aws_instance.node", "mode": "managed", "type": "aws_instance", "name": "node",
+            "change": { "actions": ["delete"], "before": before, "after": null },
+        });
+        let plan = json!({ "format_version": "1.2", "resource_changes": [destroy] });
+        fs::write(stage.directory.join("plan.json"), plan.to_string())?;
+        let linted = stage.quorate(&["lint", "terraform", "plan.json", "-f", file])?;
+        stage.say(&said(&linted));
+        stage.check_eq(
+            &format!("`lint` judges a plan that destroys {host}"),
+            &linted.status.code(),
+            &Some(exit),
+        );
+    }
     Ok(())
+}
+
+/// `repair` deletes the member of a failed join, and `remove` a worker that kubeadm has joined.
+fn repairs_and_removes(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    let add = "member add lost --learner --peer-urls https://172.31.74.99:2380";
+    hosts.run("cp-2", &format!("{ETCDCTL} {add}"))?;
+    stage.check_eq(
+        "etcd has a learner without a host",
+        &members(hosts, "cp-2")?.len(),
+        &4,
+    );
+    stage.succeed(&["repair", "--yes", "-f", file])?;
+    stage.check_eq(
+        "`repair` has removed it",
+        &members(hosts, "cp-2")?.len(),
+        &3,
+    );
+
+    let text = fs::read_to_string(file)?;
+    let (start, rest) = text
+        .split_once("workers:")
+        .context("the file has workers")?;
+    let (_, end) = rest.split_once("network:").context("the network follows")?;
+    fs::write(file, format!("{start}network:{end}"))?;
+    stage.succeed(&["remove", "w-1", "--yes", "-f", file])?;
+    let nodes = "kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes -o jsonpath={.items[*].metadata.name}";
+    stage.check_eq(
+        "the worker's Node is gone",
+        &hosts.run("cp-2", nodes)?.trim(),
+        &"cp-2 cp-4 cp-5",
+    );
+    healthy(stage, file, Duration::from_secs(120))
 }
 
 /// Tells the owner's load balancer about these nodes.

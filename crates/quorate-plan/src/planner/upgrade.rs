@@ -62,6 +62,18 @@ pub(super) fn plan(
     draft.finish()
 }
 
+/// What blocks an upgrade to any version. What depends on the new version is only checked when the cluster file names it.
+pub(super) fn blockers(intent: &Intent, seen: &Observation) -> Vec<Refusal> {
+    let mut draft = Draft::default();
+    let checked = Convergence::of_running(intent, seen, BTreeSet::new(), Reason::Asked)
+        .and_then(|convergence| health(&convergence, &mut draft))
+        .and_then(|()| Ok(versions(intent, seen, &mut draft)?));
+    if let Err(refusal) = checked {
+        draft.refuse(refusal);
+    }
+    draft.refused
+}
+
 fn draft_upgrade(
     intent: &Intent,
     seen: &Observation,

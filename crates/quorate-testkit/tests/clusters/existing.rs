@@ -1,7 +1,9 @@
 //! Clusters that already have several control-plane nodes, and that Quorate did not create.
 
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent, Plan, Refusal, event::Verdict, planner::adoption};
+use quorate_plan::{
+    Goal, Intent, Plan, Refusal, Seen, event::Verdict, observation::StaticPod, planner::adoption,
+};
 use quorate_testkit::{
     World,
     conform::{Left, follow},
@@ -135,6 +137,31 @@ async fn its_cluster_dns_is_spread() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn adopt_names_what_blocks_an_upgrade() {
+    let shared = existing().await;
+    let (seams, _handle) = shared.operator(operator(2), Script::none());
+    let intent = cluster().intent();
+    let mut seen = observe(&seams, &intent).await;
+    let upgrade = |seen: &_| {
+        let mut notes = adoption::assess_existing(&intent, seen).notes.into_iter();
+        notes.find(|note| note.about == "upgrade").unwrap().what
+    };
+    assert_eq!(upgrade(&seen), "ready");
+
+    let Some(Seen::Known { value: facts, .. }) = seen.hosts.get_mut(&node("cp-2")) else {
+        panic!("cp-2 was observed");
+    };
+    let error = "it exits".to_owned();
+    let pods = [("kube-scheduler".to_owned(), StaticPod::Failing { error })];
+    facts.static_pods = Seen::now(pods.into());
+    let what = upgrade(&seen);
+    assert!(
+        what.starts_with("ready after 1 fix: ") && what.contains("kube-scheduler does not run"),
+        "{what}"
+    );
+}
+
 /// Another tool has installed the components. Taking the cluster over needs none, and a new node does.
 #[tokio::test(start_paused = true)]
 async fn without_components_nothing_is_installed() {
@@ -156,7 +183,14 @@ async fn without_components_nothing_is_installed() {
         notes[0].starts_with("replace: ready after") && notes[0].contains("components to install"),
         "{notes:?}"
     );
-    assert_eq!(notes[1..], ["repair: ready", "certs renew: ready"]);
+    assert_eq!(
+        notes[1..],
+        [
+            "repair: ready",
+            "certs renew: ready",
+            "upgrade: ready after 1 fix: `components: { source: hosts }` in the cluster file cannot install a new version"
+        ]
+    );
     let run = apply(&shared, &intent, operator(3), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
 

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Goal, Intent, Missing, Observation, Refusal, Seen,
     observation::{HostMark, Stored},
-    planner::plan,
+    planner::{plan, upgrade},
     refusal::RefusalCode,
 };
 
@@ -137,47 +137,52 @@ pub fn assess_existing(intent: &Intent, seen: &Observation) -> Adoption {
         missing: Missing::no_answer("the cluster", format!("waiting for {}", waiting.what)),
     }));
     let seen = with_marks(intent, seen);
-    let goals = |command: &str| -> Vec<Result<Goal, Missing>> {
-        let control_plane_nodes = intent.spec.control_plane.keys().cloned();
-        match command {
-            "replace" => control_plane_nodes
-                .map(|node| Goal::replace(intent, node, None, &seen))
-                .collect(),
-            "repair" => vec![Ok(Goal::Repair)],
-            _ => vec![Ok(Goal::RenewCertificates {
-                nodes: BTreeSet::new(),
-                within_days: 90,
-                signed: Default::default(),
-            })],
+    let refused = |goal: Result<Goal, Missing>| match goal {
+        Ok(goal) => {
+            let intent = Intent {
+                goal,
+                ..intent.clone()
+            };
+            plan(&intent, &seen).refused
         }
+        Err(missing) => vec![missing.into()],
     };
-    let notes = ["replace", "repair", "certs renew"].map(|command| {
-        let problems = goals(command).into_iter().flat_map(|goal| match goal {
-            Ok(goal) => {
-                let intent = Intent {
-                    goal,
-                    ..intent.clone()
-                };
-                plan(&intent, &seen).refused
-            }
-            Err(missing) => vec![missing.into()],
-        });
-        let problems: BTreeSet<String> = problems.map(|refusal| refusal.to_string()).collect();
-        let what = match problems.first() {
-            None => "ready".to_owned(),
-            Some(first) if problems.len() == 1 => format!("ready after 1 fix: {first}"),
-            Some(first) => format!("ready after {} fixes, such as: {first}", problems.len()),
-        };
-        Note {
-            about: command.to_owned(),
-            what,
-        }
-    });
+    let nodes = intent.spec.control_plane.keys().cloned();
+    let replace = nodes.flat_map(|node| refused(Goal::replace(intent, node, None, &seen)));
+    let renew = Goal::RenewCertificates {
+        nodes: BTreeSet::new(),
+        within_days: 90,
+        signed: Default::default(),
+    };
+    let components =
+        "`components: { source: hosts }` in the cluster file cannot install a new version";
+    let components = intent.spec.installs_nothing.then_some(components);
+    let notes = [
+        readiness("replace", replace.collect(), None),
+        readiness("repair", refused(Ok(Goal::Repair)), None),
+        readiness("certs renew", refused(Ok(renew)), None),
+        readiness("upgrade", upgrade::blockers(intent, &seen), components),
+    ];
     Adoption {
         verdict: verdict(&findings),
         findings,
         notes: notes.into(),
         stored: Vec::new(),
+    }
+}
+
+/// Whether a command works, from its refusals and one more problem.
+fn readiness(command: &str, refused: Vec<Refusal>, other: Option<&str>) -> Note {
+    let mut problems: BTreeSet<String> = refused.iter().map(Refusal::to_string).collect();
+    problems.extend(other.map(str::to_owned));
+    let what = match problems.first() {
+        None => "ready".to_owned(),
+        Some(first) if problems.len() == 1 => format!("ready after 1 fix: {first}"),
+        Some(first) => format!("ready after {} fixes, such as: {first}", problems.len()),
+    };
+    Note {
+        about: command.to_owned(),
+        what,
     }
 }
 
