@@ -62,6 +62,19 @@ pub fn quorate(progress: &mut Progress) -> Result<PathBuf> {
     static_quorate(progress, "Build quorate", &root(), &target_directory())
 }
 
+/// Builds `quorate` like [`quorate`], for a processor as `uname -m` names it, with Debian's cross compiler.
+///
+/// # Errors
+/// If the build fails.
+pub fn cross_quorate(progress: &mut Progress, machine: &str) -> Result<PathBuf> {
+    let triple = format!("{machine}-unknown-linux-gnu");
+    let linker = format!("target.{triple}.linker=\"{machine}-linux-gnu-gcc\"");
+    let arguments = ["build", "--release", "--config", &linker];
+    let mut build = static_cargo_on(&triple, "quorate", &arguments);
+    progress.build(&format!("Build quorate for {machine}"), &mut build)?;
+    Ok(target_directory().join(triple).join("release/quorate"))
+}
+
 /// The last release: what users have from it works with this one.
 const LAST_RELEASE: &str = "2c4b1ec5bb26a7b5ad9de1e34fb366658bf98bf4";
 
@@ -97,7 +110,10 @@ pub fn static_cargo(arguments: &[&str]) -> Result<Command> {
 }
 
 fn static_cargo_for(package: &str, arguments: &[&str]) -> Result<Command> {
-    let triple = host_triple()?;
+    Ok(static_cargo_on(&host_triple()?, package, arguments))
+}
+
+fn static_cargo_on(triple: &str, package: &str, arguments: &[&str]) -> Command {
     // The flag is only set for the target, because procedural macros cannot be built with it.
     let flags = format!("target.{triple}.rustflags=[\"-C\",\"target-feature=+crt-static\"]");
     let mut command = cargo(arguments);
@@ -106,11 +122,11 @@ fn static_cargo_for(package: &str, arguments: &[&str]) -> Result<Command> {
         "--package",
         package,
         "--target",
-        &triple,
+        triple,
         "--config",
         &flags,
     ]);
-    Ok(command)
+    command
 }
 
 fn static_quorate(

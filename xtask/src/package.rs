@@ -33,46 +33,117 @@ const COMPLETIONS: [(&str, &str); 4] = [
 /// Runs the packaged program with these arguments, and returns its output.
 type Quorate<'a> = dyn Fn(&[&str]) -> Result<String> + 'a;
 
+/// A processor for which there are packages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Arch {
+    #[value(alias = "x86_64")]
+    Amd64,
+    #[value(alias = "aarch64")]
+    Arm64,
+}
+
+impl Arch {
+    fn here() -> Option<Self> {
+        clap::ValueEnum::from_str(std::env::consts::ARCH, false).ok()
+    }
+
+    /// Its name in Debian.
+    fn debian(self) -> &'static str {
+        match self {
+            Self::Amd64 => "amd64",
+            Self::Arm64 => "arm64",
+        }
+    }
+
+    /// Its name in RPM, Rust and `uname -m`.
+    fn machine(self) -> &'static str {
+        match self {
+            Self::Amd64 => "x86_64",
+            Self::Arm64 => "aarch64",
+        }
+    }
+}
+
 /// What to package.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Package this binary instead of building one. It must run on this machine, and should be statically linked.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// The processor. Default: this machine's. Another one needs Rust's target, a cross compiler and QEMU.
+    #[arg(long, conflicts_with = "binary")]
+    arch: Option<Arch>,
 }
 
 /// Builds the packages.
 ///
 /// # Errors
-/// If the build fails, or one of [`TOOLS`] is not installed.
+/// If the build fails, or a program that it needs is not installed.
 pub fn run(options: &Options) -> Result<ExitCode> {
+    let arch = options.arch.or_else(Arch::here);
+    let arch = arch.context("there are no packages for this machine's processor: use --arch")?;
+    let is_cross = Some(arch) != Arch::here();
+    expect_tools(is_cross.then_some(arch))?;
+    let binary = match &options.binary {
+        Some(binary) => std::path::absolute(binary)?,
+        None if is_cross => build::cross_quorate(&mut Progress::new(1), arch.machine())?,
+        None => build::quorate(&mut Progress::new(1))?,
+    };
+    // The help shows the program's name and the values of variables, and follows the width and colours that they set.
+    let quorate = |arguments: &[&str]| {
+        let mut command = Command::new(&binary);
+        if is_cross {
+            command = Command::new(format!("qemu-{}", arch.machine()));
+            command.args(["-0", "quorate"]).arg(&binary);
+        }
+        output(command.arg0("quorate").args(arguments).env_clear())
+    };
+    let folder = match is_cross {
+        true => format!("packages-{}", arch.debian()),
+        false => "packages".to_owned(),
+    };
+    let out = std::path::absolute(build::target_directory().join(folder))?;
+    write(&binary, arch, &quorate, &out, true)?;
+    println!("{}", out.display());
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Fails with the command that installs what is missing. `cross`: the processor, if it is not this machine's.
+fn expect_tools(cross: Option<Arch>) -> Result<()> {
     let missing = TOOLS.iter().filter(|(tool, _)| !machine::on_path(tool));
-    let missing: Vec<_> = missing.map(|(_, package)| *package).collect();
+    let mut missing: Vec<_> = missing.map(|(_, package)| (*package).to_owned()).collect();
+    if let Some(arch) = cross {
+        let (name, debian) = (arch.machine(), arch.debian());
+        if !machine::on_path(&format!("{name}-linux-gnu-gcc")) {
+            let name = name.replace('_', "-");
+            missing.push(format!("gcc-{name}-linux-gnu libc6-dev-{debian}-cross"));
+        }
+        if !machine::on_path(&format!("qemu-{name}")) {
+            missing.push("qemu-user".to_owned());
+        }
+        let triple = format!("{name}-unknown-linux-gnu");
+        let print = ["--print", "target-libdir", "--target", &triple];
+        let libraries = output(Command::new("rustc").args(print))?;
+        ensure!(
+            Path::new(libraries.trim()).is_dir(),
+            "Rust's target is missing; run: rustup target add {triple}"
+        );
+    }
     ensure!(
         missing.is_empty(),
         "Debian packages are missing; run: sudo apt-get install -y --no-install-recommends {}",
         missing.join(" ")
     );
-    let binary = match &options.binary {
-        Some(binary) => std::path::absolute(binary)?,
-        None => build::quorate(&mut Progress::new(1))?,
-    };
-    // The help shows the program's name and the values of variables, and follows the width and colours that they set.
-    let quorate = |arguments: &[&str]| {
-        output(
-            Command::new(&binary)
-                .arg0("quorate")
-                .args(arguments)
-                .env_clear(),
-        )
-    };
-    let out = std::path::absolute(build::target_directory().join("packages"))?;
-    write(&binary, &quorate, &out, true)?;
-    println!("{}", out.display());
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
-fn write(binary: &Path, quorate: &Quorate<'_>, out: &Path, with_rpm: bool) -> Result<()> {
+fn write(
+    binary: &Path,
+    arch: Arch,
+    quorate: &Quorate<'_>,
+    out: &Path,
+    with_rpm: bool,
+) -> Result<()> {
     let unit = |prefix: &str| {
         let program = format!("{prefix}/bin/quorate");
         quorate(&["lb", "unit", "--program", &program])
@@ -107,8 +178,7 @@ fn write(binary: &Path, quorate: &Quorate<'_>, out: &Path, with_rpm: bool) -> Re
         put(&format!("usr/{name}"), text.as_bytes(), 0o644)?;
     }
     tool(&["gzip", "-9nr", "tree/usr/share/man"])?;
-    let architecture = tool(&["dpkg", "--print-architecture"])?;
-    let architecture = architecture.trim();
+    let architecture = arch.debian();
     let control = format!(
         "Package: quorate\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: Quorate\nSection: admin\nPriority: optional\n\
          Depends: openssh-client\nDescription: {SUMMARY}\n"
@@ -126,7 +196,7 @@ fn write(binary: &Path, quorate: &Quorate<'_>, out: &Path, with_rpm: bool) -> Re
         "tree",
         &deb,
     ])?;
-    let rpm = with_rpm.then(|| rpm(out)).transpose()?;
+    let rpm = with_rpm.then(|| rpm(out, arch)).transpose()?;
     // The tarball is for `/usr/local`.
     put(&format!("usr/{UNIT}"), local_unit.as_bytes(), 0o644)?;
     tool(&[
@@ -149,10 +219,10 @@ fn write(binary: &Path, quorate: &Quorate<'_>, out: &Path, with_rpm: bool) -> Re
 }
 
 /// Packs `tree/usr` in `out` as an RPM, and returns the name of the file.
-fn rpm(out: &Path) -> Result<String> {
+fn rpm(out: &Path, arch: Arch) -> Result<String> {
     // RPM allows no hyphen, and sorts a version with `~` before its release.
     let version = VERSION.replace('-', "~");
-    let name = format!("quorate-{version}-1.{}.rpm", std::env::consts::ARCH);
+    let name = format!("quorate-{version}-1.{}.rpm", arch.machine());
     let completions = COMPLETIONS.map(|(_, place)| format!("/usr/{place}"));
     let spec = format!(
         "\
@@ -200,7 +270,7 @@ cp -a \"$QUORATE_TREE/usr\" \"$RPM_BUILD_ROOT\"
         command.arg(format!("--define={directory} {}", work.display()));
     }
     command.arg(format!("--define=_rpmfilename {name}"));
-    output(command.args(["-bb", "quorate.spec"]))?;
+    output(command.args(["--target", arch.machine(), "-bb", "quorate.spec"]))?;
     fs::rename(work.join(&name), out.join(&name))?;
     fs::remove_dir_all(work)?;
     Ok(name)
@@ -233,7 +303,14 @@ mod tests {
             })
         };
         let with_rpm = machine::on_path("rpmbuild");
-        write(Path::new("/bin/echo"), &quorate, &out, with_rpm).unwrap();
+        write(
+            Path::new("/bin/echo"),
+            Arch::here().unwrap(),
+            &quorate,
+            &out,
+            with_rpm,
+        )
+        .unwrap();
         let sh =
             |script| output(Command::new("sh").args(["-ec", script]).current_dir(&out)).unwrap();
         let printed = sh(

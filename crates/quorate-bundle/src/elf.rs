@@ -2,6 +2,8 @@
 
 use std::io;
 
+use crate::version::Arch;
+
 /// The dependencies of a dynamically linked program or library.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
@@ -13,6 +15,10 @@ pub(crate) struct Needs {
     pub(crate) folders: Vec<String>,
 }
 
+/// The start of a 64-bit little-endian file.
+const MAGIC: &[u8] = b"\x7fELF\x02\x01";
+const MACHINE_X86_64: u16 = 62;
+const MACHINE_AARCH64: u16 = 183;
 const SEGMENT_LOAD: u32 = 1;
 const SEGMENT_DYNAMIC: u32 = 2;
 const SEGMENT_LOADER: u32 = 3;
@@ -35,7 +41,7 @@ impl Needs {
     /// # Errors
     /// If the bytes are not a 64-bit little-endian ELF file, or an offset is outside the file.
     pub(crate) fn of(file: &[u8]) -> io::Result<Self> {
-        if file.get(..6) != Some(b"\x7fELF\x02\x01") {
+        if !file.starts_with(MAGIC) {
             return Err(bad("not a 64-bit little-endian ELF file"));
         }
         let segments = segments(file)?;
@@ -78,6 +84,15 @@ impl Needs {
             }
         }
         Ok(needs)
+    }
+}
+
+/// The processor of an ELF file. `None`: bundles do not support it, or the file is none.
+pub(crate) fn arch_of(file: &[u8]) -> Option<Arch> {
+    match u16_at(file, 18).ok()? {
+        MACHINE_X86_64 if file.starts_with(MAGIC) => Some(Arch::Amd64),
+        MACHINE_AARCH64 if file.starts_with(MAGIC) => Some(Arch::Arm64),
+        _ => None,
     }
 }
 

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use thiserror::Error;
 
 use crate::digest::{Inputs, hash_file};
-use crate::elf::Needs;
+use crate::elf::{Needs, arch_of};
 use crate::image::{Entry, Tree};
 use crate::version::Arch;
 
@@ -100,6 +100,16 @@ pub enum NetworkRootError {
         /// The packages that contain them.
         packages: Vec<String>,
     },
+    /// A program or library is for another processor than the bundle.
+    #[error(
+        "{file} is not for {arch}\nhint: name a Debian root folder for {arch} with `--debian-root`"
+    )]
+    OtherArch {
+        /// The file.
+        file: PathBuf,
+        /// The processor of the bundle.
+        arch: Arch,
+    },
     /// A library that one of the programs needs is not in the root.
     #[error("{needed_by} needs {library}, which is in no library folder of {root}")]
     Library {
@@ -146,7 +156,7 @@ impl NetworkRoot {
     /// Collects programs and libraries from a Debian root for an image of `arch`.
     ///
     /// # Errors
-    /// If the directory is not a Debian root, lacks a program or a library, or cannot be read.
+    /// If the directory is not a Debian root, is for another processor, lacks a program or a library, or cannot be read.
     pub(crate) fn read(root: &Path, arch: Arch) -> Result<Self, NetworkRootError> {
         let status = root.join("var/lib/dpkg/status");
         if !status.is_file() {
@@ -275,6 +285,10 @@ impl Gathering<'_> {
                 .map_err(|err| read_error(&self.root.0.join(&path), err))?;
             let bytes = fs::read(&from).map_err(|err| read_error(&from, err))?;
             let needs = Needs::of(&bytes).map_err(|err| read_error(&from, err))?;
+            if arch_of(&bytes) != Some(self.arch) {
+                let (file, arch) = (from, self.arch);
+                return Err(NetworkRootError::OtherArch { file, arch });
+            }
             self.files.insert(in_image, from);
             todo.extend(
                 needs
@@ -489,6 +503,15 @@ mod tests {
                 .contains("apt-get install --no-install-recommends iptables"),
             "{err}"
         );
+
+        fs::write(root.join("usr/sbin/xtables-nft-multi"), b"").unwrap();
+        // The header of a program for x86-64 without segments.
+        let mut program = b"\x7fELF\x02\x01".to_vec();
+        program.resize(64, 0);
+        program[18] = 62;
+        fs::write(root.join("usr/sbin/nft"), program).unwrap();
+        let err = NetworkRoot::read(root, Arch::Arm64).unwrap_err();
+        assert!(err.to_string().contains("nft is not for arm64"), "{err}");
     }
 
     #[test]

@@ -32,6 +32,8 @@ use crate::version::{Arch, KubernetesVersion};
 pub struct BuildRequest<'a> {
     /// The Kubernetes version. The sources must have this minor version and pin exactly this patch version.
     pub kubernetes: KubernetesVersion,
+    /// The processor of the hosts. `None` means that of this machine.
+    pub arch: Option<Arch>,
     /// The directory `bundle` of the repository. It has a subdirectory with `go.mod` and `go.sum` for each component.
     pub sources: &'a Path,
     /// The output directory: a new or empty one, or that of an earlier bundle.
@@ -76,7 +78,8 @@ pub(crate) fn build_components(
     progress: &mut dyn FnMut(Progress),
 ) -> Result<BuildReport, BuildError> {
     let began = Instant::now();
-    let arch = Arch::here().ok_or(BuildError::Processor(std::env::consts::ARCH))?;
+    let arch = request.arch.or_else(Arch::here);
+    let arch = arch.ok_or(BuildError::Processor(std::env::consts::ARCH))?;
     // Find all errors in the sources before anything is compiled.
     let sources = components
         .iter()

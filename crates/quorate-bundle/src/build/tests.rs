@@ -91,6 +91,7 @@ impl Place {
             sources: &sources,
             out: &out,
             cache,
+            arch: None,
             root: None,
             toolchain: Toolchain::Installed,
         };
@@ -224,6 +225,7 @@ fn wrong_sources_are_named_before_anything_is_built() {
         sources: dir.path(),
         out: Path::new("/nonexistent/out"),
         cache: None,
+        arch: None,
         root: None,
         toolchain: Toolchain::Pinned,
     };
@@ -278,6 +280,7 @@ fn the_repository_has_sources_of_every_known_minor() {
             sources: &sources,
             out: Path::new("/nonexistent/out"),
             cache: None,
+            arch: None,
             root: None,
             toolchain: Toolchain::Pinned,
         };

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_bundle::{
-    Arch, BuildError, BuildRequest, Bundle, FetchError, FetchRequest, KubernetesVersion, Progress,
-    Toolchain, build, fetch, list, show, verify, write_sources,
+    Arch, BuildError, BuildRequest, Bundle, FetchError, FetchRequest, KubernetesVersion,
+    NetworkRootError, Progress, Toolchain, build, fetch, list, show, verify, write_sources,
 };
 use quorate_plan::{Ensure, HostState, Plan, Step};
 
@@ -50,6 +50,12 @@ pub struct BuildArguments {
     /// built-in ones.
     #[arg(long, value_name = "DIR")]
     sources: Option<PathBuf>,
+    /// The hosts' CPU architecture: amd64 or arm64. Default: this machine's. Another one needs --debian-root and --out.
+    #[arg(long, value_name = "ARCH", value_parser = processor)]
+    arch: Option<Arch>,
+    /// The Debian system from which the images of kube-proxy and Flannel get their tools. Default: this machine.
+    #[arg(long, value_name = "DIR")]
+    debian_root: Option<PathBuf>,
     /// The directory to write. Default: the standard location.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -144,6 +150,12 @@ fn open(path: &Path) -> Result<Bundle, Failure> {
 fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Failure> {
     let out = match &arguments.out {
         Some(out) => out.clone(),
+        None if arguments.arch.is_some() && arguments.arch != Arch::here() => {
+            return Err(Failure::usage(
+                "the standard location is for bundles with this machine's processor",
+            )
+            .hint("name another directory with --out"));
+        }
         None => Directories::of_process()?.bundle(&arguments.kubernetes.to_string()),
     };
     let here = Path::new("bundle");
@@ -161,10 +173,11 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
     };
     let request = BuildRequest {
         kubernetes: arguments.kubernetes,
+        arch: arguments.arch,
         sources,
         out: &out,
         cache: arguments.cache.as_deref(),
-        root: None,
+        root: arguments.debian_root.as_deref(),
         toolchain: if arguments.installed_toolchain {
             Toolchain::Installed
         } else {
@@ -179,7 +192,8 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
             BuildError::Minor(_)
             | BuildError::NoSources { .. }
             | BuildError::NoVersion { .. }
-            | BuildError::OtherVersion { .. } => Exit::Usage,
+            | BuildError::OtherVersion { .. }
+            | BuildError::Network(NetworkRootError::OtherArch { .. }) => Exit::Usage,
             _ => Exit::StepFailed,
         };
         Failure::from_error(exit, &error)
