@@ -3,8 +3,8 @@
 use quorate_local::System;
 
 use crate::{
-    Case, advice, ansible, ansible_convert, ansible_day2, ansible_packages, bad_hosts, bring_up,
-    certificates,
+    Case, advice, ansible, ansible_convert, ansible_day2, ansible_packages, arm64, bad_hosts,
+    bring_up, cargo_install, certificates,
     cilium::{self, Proxy},
     cni_manifest, conformance, control_plane_nodes, convert_alike, convert_away, convert_back,
     convert_client_check, convert_cloud, convert_large, convert_names, convert_odd,
@@ -51,11 +51,27 @@ pub const CASES: &[Case] = &[
     },
     Case {
         name: "newcomer",
-        full: true,
+        full: false,
         budget_s: 290,
         kubernetes: None,
         about: "the packaged program, three hosts over SSH and official components, without a bundle; the endpoint survives the loss of its holder",
         run: newcomer::run,
+    },
+    Case {
+        name: "cargo-install",
+        full: true,
+        budget_s: 1800,
+        kubernetes: None,
+        about: "`cargo install` from a git URL gives a static program, whose quickstart works in an empty directory",
+        run: cargo_install::run,
+    },
+    Case {
+        name: "arm64",
+        full: true,
+        budget_s: 1800,
+        kubernetes: None,
+        about: "packages and a bundle for arm64 have only programs for it, and these start in QEMU; no hosts",
+        run: arm64::run,
     },
     Case {
         name: "cni-manifest",
@@ -79,7 +95,7 @@ pub const CASES: &[Case] = &[
         budget_s: 1200,
         kubernetes: None,
         about: "a cluster with Cilium and without kube-proxy is converted once Cilium uses the endpoint",
-        run: cilium::convert,
+        run: |stage| cilium::convert(stage, Proxy::Cilium),
     },
     Case {
         name: "cilium-kube-proxy",
@@ -88,6 +104,14 @@ pub const CASES: &[Case] = &[
         kubernetes: None,
         about: "as `cilium`, beside kube-proxy",
         run: |stage| cilium::create(stage, Proxy::KubeProxy),
+    },
+    Case {
+        name: "convert-cilium-kube-proxy",
+        full: true,
+        budget_s: 1200,
+        kubernetes: None,
+        about: "a cluster with Cilium and kube-proxy is converted",
+        run: |stage| cilium::convert(stage, Proxy::KubeProxy),
     },
     Case {
         name: "debian-13",

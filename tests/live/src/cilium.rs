@@ -1,4 +1,4 @@
-//! Clusters whose pod network is Cilium, from its own chart: a new one with or without kube-proxy, and one without that is converted.
+//! Clusters whose pod network is Cilium, from its own chart, beside kube-proxy or in place of it: a new one, and one that is converted.
 
 use std::{fs, thread, time::Duration};
 
@@ -100,18 +100,18 @@ pub fn create(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     Ok(())
 }
 
-/// Converts a cluster with one node, whose Cilium has the node's address for the API.
-pub fn convert(stage: &mut Stage) -> Result<()> {
+/// Converts a cluster with one node. Without kube-proxy, its Cilium has the node's address for the API.
+pub fn convert(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     const NAME: &str = "live-cilium-convert";
     let probe = Bare::make(stage, "live-cilium-probe", "172.31.87.0/24", &NODES[..1])?;
     has_own_cgroups(&probe, FIRST_NODE)?;
     probe.power_off(FIRST_NODE)?;
     let cilium = Cilium::build(stage)?;
     let shape = Shape {
-        cluster: "proxy: { disabled: true }\n".to_owned(),
+        cluster: format!("proxy: {{ disabled: {} }}\n", proxy == Proxy::Cilium),
         network: Some(PodNetwork {
             images: cilium.images(),
-            manifest: manifest(stage, &cilium, Proxy::Cilium, "172.31.86.11")?,
+            manifest: manifest(stage, &cilium, proxy, "172.31.86.11")?,
         }),
         ..Shape::default()
     };
@@ -126,11 +126,6 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
     let all = [&[FIRST_NODE][..], &EMPTY_HOSTS.map(|(host, _)| host)].concat();
     pinned(stage, hosts, file, &all)?;
 
-    let report = said(&stage.quorate(&["adopt", file])?);
-    stage.check(
-        "`adopt` knows Cilium, and names its DaemonSet for the old address",
-        report.contains("DaemonSet kube-system/cilium") && !report.contains("refused["),
-    );
     let convert = [
         "convert",
         "--accept",
@@ -139,14 +134,44 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
         "-f",
         file,
     ];
-    let refused = said(&stage.quorate(&convert)?);
+    if proxy == Proxy::Cilium {
+        let with_endpoint = manifest(stage, &cilium, proxy, &endpoint(NAME))?;
+        leaves_old_address(stage, &foreign, file, &convert, &with_endpoint)?;
+    }
+    stage.succeed(&convert)?;
+    works(stage, hosts, file, proxy, &CONTROL_PLANE)?;
+    let api = conversion::api(stage, hosts, file, NAME)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
+    has_nothing_to_do(stage, &convert)?;
+    has_nothing_to_do(stage, &["apply", "--yes", "-f", file])?;
+
+    hosts.power_off(FIRST_NODE)?;
+    api.misses(stage, FIRST_NODE);
+    reach_services(stage, hosts, &CONTROL_PLANE[1..]);
+    Ok(())
+}
+
+/// The conversion stops for Cilium, until that gets a manifest with the endpoint.
+fn leaves_old_address(
+    stage: &mut Stage,
+    foreign: &Foreign,
+    file: &str,
+    convert: &[&str],
+    with_endpoint: &str,
+) -> Result<()> {
+    let report = said(&stage.quorate(&["adopt", file])?);
+    stage.check(
+        "`adopt` knows Cilium, and names its DaemonSet for the old address",
+        report.contains("DaemonSet kube-system/cilium") && !report.contains("refused["),
+    );
+    let refused = said(&stage.quorate(convert)?);
     stage.check(
         "the conversion stops for that DaemonSet",
         refused.contains("refused[old-address-stored]") && refused.contains("kube-system/cilium"),
     );
-    conversion::alone(stage, hosts)?;
+    conversion::alone(stage, &foreign.hosts)?;
 
-    foreign.apply(&manifest(stage, &cilium, Proxy::Cilium, &endpoint(NAME))?)?;
+    foreign.apply(with_endpoint)?;
     foreign.on_first_node(
         "for workload in daemonset/cilium deployment/cilium-operator; do kubectl -n kube-system rollout status $workload --timeout=240s; done",
     )?;
@@ -156,16 +181,6 @@ pub fn convert(stage: &mut Stage) -> Result<()> {
         "Cilium has left the old address",
         !clients.contains("cilium-agent") && !clients.contains("old-address-stored"),
     );
-    stage.succeed(&convert)?;
-    works(stage, hosts, file, Proxy::Cilium, &CONTROL_PLANE)?;
-    let api = conversion::api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
-    has_nothing_to_do(stage, &convert)?;
-    has_nothing_to_do(stage, &["apply", "--yes", "-f", file])?;
-
-    hosts.power_off(FIRST_NODE)?;
-    api.misses(stage, FIRST_NODE);
-    reach_services(stage, hosts, &CONTROL_PLANE[1..]);
     Ok(())
 }
 

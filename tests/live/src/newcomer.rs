@@ -2,10 +2,7 @@
 //! program's reach. Package repositories and registry are on this machine, with the official names and layout.
 
 use std::{
-    ffi::OsStr,
     fs,
-    path::Path,
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -17,9 +14,9 @@ use crate::{
     conversion::pinned,
     judge::{Api, listings, same},
     official_repository::OfficialRepositories,
-    pages,
+    packages,
     registry::Registry,
-    stage::{Stage, finish, said},
+    stage::{Stage, said},
 };
 
 pub const NAME: &str = "live-newcomer";
@@ -116,36 +113,16 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     loses_the_holder(stage, &hosts, &api)
 }
 
-/// Packages the program, and unpacks the Debian package. From then on the case runs that copy, with an empty home directory.
+/// Packages the program, and lets dpkg install it below another root. From then on the case runs that copy, with an empty home directory.
 fn install(stage: &mut Stage) -> Result<()> {
-    let mut package = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    package
-        .current_dir(pages::root())
-        .args(["xtask", "package", "--binary"]);
-    let packaged = finish(package.arg(&stage.quorate))?;
-    ensure!(
-        packaged.status.success(),
-        "cargo xtask package: {}",
-        said(&packaged)
-    );
-    let printed = String::from_utf8(packaged.stdout)?;
-    let deb = fs::read_dir(Path::new(printed.trim()))?
-        .flatten()
-        .map(|file| file.path())
-        .find(|path| path.extension() == Some(OsStr::new("deb")))
-        .context("there is a Debian package")?;
-    let (root, home) = (
-        stage.directory.join("installed"),
-        stage.directory.join("home"),
-    );
-    let unpacked = finish(
-        Command::new("dpkg-deb")
-            .arg("--extract")
-            .args([&deb, &root]),
-    )?;
-    ensure!(unpacked.status.success(), "dpkg-deb: {}", said(&unpacked));
-    stage.quorate = root.join("usr/bin/quorate");
-    fs::create_dir(&home)?;
+    let packages = packages::build(&["--binary".as_ref(), stage.quorate.as_os_str()])?;
+    // With this machine's list of packages, dpkg checks the dependencies.
+    let install =
+        "mkdir -p home installed/var/lib/dpkg; cp /var/lib/dpkg/status installed/var/lib/dpkg
+        dpkg --root=\"$PWD/installed\" --log=dpkg.log --install \"$0\"/*.deb";
+    packages::shell(stage, install, &packages)?;
+    stage.quorate = stage.directory.join("installed/usr/bin/quorate");
+    let home = stage.directory.join("home");
     stage.set("HOME", home.as_os_str());
     Ok(())
 }
