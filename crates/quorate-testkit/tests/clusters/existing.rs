@@ -24,8 +24,12 @@ fn cluster() -> Cluster {
 }
 
 async fn existing() -> Shared {
-    let shared = Shared::new(World::new(&cluster().spec()));
-    let run = apply(&shared, &cluster().intent(), operator(1), Script::none()).await;
+    existing_like(&cluster()).await
+}
+
+async fn existing_like(cluster: &Cluster) -> Shared {
+    let shared = Shared::new(World::new(&cluster.spec()));
+    let run = apply(&shared, &cluster.intent(), operator(1), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.rest().await;
     shared.change(|world| world.others_with_endpoint(None));
@@ -135,6 +139,25 @@ async fn its_cluster_dns_is_spread() {
             .unwrap_or_else(|diverged| panic!("{diverged}"))
             .left;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_control_plane_nodes_are_taken_over() {
+    let five = Cluster {
+        control_plane_nodes: 5,
+        ..cluster()
+    };
+    let shared = existing_like(&five).await;
+    let (seams, _handle) = shared.operator(operator(2), Script::none());
+    let intent = five.intent();
+    let seen = observe(&seams, &intent).await;
+    assert!(adoption::has_several(&intent, &seen));
+    let adoption = adoption::assess_existing(&intent, &seen);
+    assert_eq!(adoption.verdict, adoption::Verdict::Ready, "{adoption:?}");
+    let is_ready = |note: &adoption::Note| note.what == "ready";
+    assert!(adoption.notes.iter().all(is_ready), "{adoption:?}");
+    let run = apply(&shared, &intent, operator(3), Script::none()).await;
+    assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
 }
 
 #[tokio::test(start_paused = true)]
