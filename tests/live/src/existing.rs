@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use quorate_testkit::conform::Happened;
 use serde_json::json;
 
 use crate::{
@@ -81,7 +82,6 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
         said(&adopted).contains("highly available, and ready to be managed"),
     );
     let report = said(&adopted);
-    stage.say(&report);
     let upgrade = report
         .lines()
         .find(|line| line.trim().starts_with("upgrade "));
@@ -210,6 +210,7 @@ fn lint_knows_the_nodes(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<(
 fn repairs_and_removes(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let add = "member add lost --learner --peer-urls https://172.31.74.99:2380";
     hosts.run("cp-2", &format!("{ETCDCTL} {add}"))?;
+    stage.tell(NAME, Happened::ByHand);
     stage.check_eq(
         "etcd has a learner without a host",
         &members(hosts, "cp-2")?.len(),
@@ -228,6 +229,8 @@ fn repairs_and_removes(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()
         .context("the file has workers")?;
     let (_, end) = rest.split_once("network:").context("the network follows")?;
     fs::write(file, format!("{start}network:{end}"))?;
+    // The model does not know a restored cluster.
+    stage.tell(NAME, Happened::ByHand);
     stage.succeed(&["remove", "w-1", "--yes", "-f", file])?;
     let nodes = "kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes -o jsonpath={.items[*].metadata.name}";
     stage.check_eq(
