@@ -62,8 +62,18 @@ const PACKAGES: &[Package] = &[
     },
 ];
 
-/// The packages that only live cases with RPM packages need.
-const FOR_RPM: &[Package] = &[
+/// The packages that only live cases with their own package repositories need.
+const FOR_REPOSITORIES: &[Package] = &[
+    Package {
+        name: "dpkg-dev",
+        shows: "dpkg-scanpackages",
+        why: "writes the index of an apt repository",
+    },
+    Package {
+        name: "gnupg",
+        shows: "gpg-agent",
+        why: "signs repositories",
+    },
     Package {
         name: "rpm",
         shows: "rpmbuild",
@@ -126,13 +136,19 @@ pub fn ensure_packages(progress: &mut Progress, install: bool) -> Result<()> {
     ensure_packages_for(progress, install, false)
 }
 
-/// Like [`ensure_packages`], optionally with those that make RPM packages.
+/// Like [`ensure_packages`], optionally with those that make package repositories.
 ///
 /// # Errors
 /// As for [`ensure_packages`].
-pub fn ensure_packages_for(progress: &mut Progress, install: bool, rpm: bool) -> Result<()> {
+pub fn ensure_packages_for(
+    progress: &mut Progress,
+    install: bool,
+    repositories: bool,
+) -> Result<()> {
     let mut machine = Machine::look();
-    let more = FOR_RPM.iter().filter(|one| rpm && !on_path(one.shows));
+    let more = FOR_REPOSITORIES
+        .iter()
+        .filter(|one| repositories && !on_path(one.shows));
     machine.missing.extend(more.map(|one| one.name));
     if machine.missing.is_empty() {
         progress.skip("Debian packages", "all there");
@@ -141,7 +157,7 @@ pub fn ensure_packages_for(progress: &mut Progress, install: bool, rpm: bool) ->
     eprintln!("Debian packages that are missing:");
     for package in PACKAGES
         .iter()
-        .chain(FOR_RPM)
+        .chain(FOR_REPOSITORIES)
         .filter(|package| machine.missing.contains(&package.name))
     {
         eprintln!("    {:<18} {}", package.name, package.why);

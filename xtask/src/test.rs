@@ -38,8 +38,15 @@ const PLAYS: [&str; 6] = [
     "convert-large",
 ];
 
-/// The live cases that make RPM packages.
-const RPM: [&str; 2] = ["dnf", "newcomer"];
+/// The live cases that make packages or their repositories.
+const PACKAGING: [&str; 6] = [
+    "ansible-packages",
+    "arm64",
+    "dnf",
+    "newcomer",
+    "upgrade-packages",
+    "upgrade-repository",
+];
 
 /// The live case that needs Terraform.
 const TERRAFORM: &str = "convert-terraform";
@@ -205,7 +212,11 @@ pub fn run(options: &Options) -> Result<ExitCode> {
             + cases.iter().filter(|case| case.name == S3).count()
             + live::steps(&cases),
     );
-    test.packages(cases.iter().any(|case| RPM.contains(&case.name.as_str())))?;
+    test.packages(
+        cases
+            .iter()
+            .any(|case| PACKAGING.contains(&case.name.as_str())),
+    )?;
     if rest {
         test.checks()?;
     } else if plays {
@@ -285,9 +296,12 @@ impl Test<'_> {
         self.tally.add(0, 0, 1);
     }
 
-    fn packages(&mut self, rpm: bool) -> Result<()> {
-        let installed =
-            machine::ensure_packages_for(&mut self.progress, !self.options.no_install, rpm);
+    fn packages(&mut self, repositories: bool) -> Result<()> {
+        let installed = machine::ensure_packages_for(
+            &mut self.progress,
+            !self.options.no_install,
+            repositories,
+        );
         match installed {
             Err(error) if self.ci || self.options.no_install => Err(error),
             // Only live cases need the packages. They report below why they cannot run.
