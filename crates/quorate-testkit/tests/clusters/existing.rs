@@ -27,6 +27,15 @@ async fn existing() -> Shared {
     existing_like(&cluster()).await
 }
 
+/// Its owner has installed a pod network, so that its nodes are Ready.
+async fn with_network(cluster: Cluster) -> Shared {
+    existing_like(&Cluster {
+        flannel: true,
+        ..cluster
+    })
+    .await
+}
+
 async fn existing_like(cluster: &Cluster) -> Shared {
     let shared = Shared::new(World::new(&cluster.spec()));
     let run = apply(&shared, &cluster.intent(), operator(1), Script::none()).await;
@@ -147,22 +156,29 @@ async fn five_control_plane_nodes_are_taken_over() {
         control_plane_nodes: 5,
         ..cluster()
     };
-    let shared = existing_like(&five).await;
+    let shared = with_network(five).await;
     let (seams, _handle) = shared.operator(operator(2), Script::none());
     let intent = five.intent();
     let seen = observe(&seams, &intent).await;
-    assert!(adoption::has_several(&intent, &seen));
     let adoption = adoption::assess_existing(&intent, &seen);
     assert_eq!(adoption.verdict, adoption::Verdict::Ready, "{adoption:?}");
     let is_ready = |note: &adoption::Note| note.what == "ready";
     assert!(adoption.notes.iter().all(is_ready), "{adoption:?}");
+    // `adopt` tells such a cluster by the facts of a conversion, which this world only reports if asked to.
+    shared.change(|world| world.foreign = true);
+    assert!(adoption::has_several(
+        &intent,
+        &observe(&seams, &intent).await
+    ));
+    shared.change(|world| world.foreign = false);
+
     let run = apply(&shared, &intent, operator(3), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
 }
 
 #[tokio::test(start_paused = true)]
 async fn adopt_names_what_blocks_an_upgrade() {
-    let shared = existing().await;
+    let shared = with_network(cluster()).await;
     let (seams, _handle) = shared.operator(operator(2), Script::none());
     let intent = cluster().intent();
     let mut seen = observe(&seams, &intent).await;
@@ -188,7 +204,7 @@ async fn adopt_names_what_blocks_an_upgrade() {
 /// Another tool has installed the components. Taking the cluster over needs none, and a new node does.
 #[tokio::test(start_paused = true)]
 async fn without_components_nothing_is_installed() {
-    let shared = existing().await;
+    let shared = with_network(cluster()).await;
     let (seams, _handle) = shared.operator(operator(2), Script::none());
     let mut intent = cluster().intent();
     intent.spec.installs_nothing = true;
