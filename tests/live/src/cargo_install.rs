@@ -6,17 +6,13 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{
     bring_up::healthy,
-    packages, pages,
+    packages, pages, readme,
     stage::{Stage, finish, said},
 };
 
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let list = said(&stage.quorate(&["local", "list"])?);
-    ensure!(
-        !list.lines().any(|line| line.starts_with("demo ")),
-        "this machine has a cluster `demo` already, and quickstart would not make another: destroy it first"
-    );
+    readme::expect_no_demo(stage)?;
     let url = format!("file://{}", fs::canonicalize(pages::root())?.display());
     // Dependencies are kept between runs, beside the bundles.
     let target = stage.bundle.ancestors().nth(2);

@@ -80,14 +80,20 @@ fn copy_bundle(stage: &Stage, bundles: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Runs README's first command twice in a clone of the last commit. The second run finds everything built. The clone has a separate build directory
-/// below this repository's.
-pub fn quickstart(stage: &mut Stage) -> Result<()> {
+/// Fails if a quickstart would use a cluster that this case has not created, which the case would then destroy.
+pub fn expect_no_demo(stage: &Stage) -> Result<()> {
     let list = said(&stage.quorate(&["local", "list"])?);
     ensure!(
         !list.lines().any(|line| line.starts_with("demo ")),
         "this machine has a cluster `demo` already, and quickstart would not make another: destroy it first"
     );
+    Ok(())
+}
+
+/// Runs README's first command twice in a clone of the last commit. The second run finds everything built. The clone has a separate build directory
+/// below this repository's.
+pub fn quickstart(stage: &mut Stage) -> Result<()> {
+    expect_no_demo(stage)?;
     let clone = stage.directory.join("clone");
     let mut git = Command::new("git");
     git.args(["clone", "--quiet"])
