@@ -493,7 +493,12 @@ impl Test<'_> {
 
 fn does_not_fit(all: Duration, built: Duration, budget: Duration) -> Option<String> {
     let tested = all.saturating_sub(built);
-    for (what, gone, max) in [("tests", tested, MAIN_MAX), ("all", all, COLD_MAX)] {
+    // Only a slow machine gets near the limit with builds, and there a case takes up to half as long again.
+    let limits = [
+        ("tests", tested, budget, MAIN_MAX),
+        ("all", all, budget * 3 / 2, COLD_MAX),
+    ];
+    for (what, gone, budget, max) in limits {
         if gone + budget > max {
             return Some(format!(
                 "{what} may take {}, {} would be gone at its start, and it is expected to take {}",
@@ -530,6 +535,7 @@ mod tests {
         assert!(fits(26, 0, 10));
         assert!(!fits(27, 0, 10), "36 minutes of tests");
         assert!(fits(56, 30, 10), "builds count apart");
-        assert!(!fits(66, 40, 10), "75 minutes of everything");
+        assert!(fits(60, 40, 10));
+        assert!(!fits(61, 40, 10), "75 minutes of everything, if it is slow");
     }
 }
