@@ -348,9 +348,12 @@ pub(crate) fn export_script(image: &str) -> String {
     )
 }
 
-/// Imports images from standard input.
+/// Imports images from standard input. Without `--local`, version 2.0 and later pass them to containerd in small pieces, which is slower.
 pub(crate) fn import_script() -> String {
-    format!("{SEARCH} exec ctr --namespace k8s.io images import -")
+    format!(
+        "export {SEARCH}; l=; ctr images import --help </dev/null | grep -q -- --local && l=--local; \
+         exec ctr --namespace k8s.io images import $l -"
+    )
 }
 
 /// Installs the binary with this hash from standard input. The file only gets its final name when it is complete and verified.

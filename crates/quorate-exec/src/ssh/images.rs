@@ -3,10 +3,12 @@
 //! node has. Start at [`Way::bring`].
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_base::escape;
 use quorate_plan::{
     Missing, NodeName, Seen,
@@ -34,6 +36,10 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// How long containerd may take to unpack an image after the transfer.
 const UNPACK_MAX: Duration = Duration::from_secs(300);
+
+/// Number of images to transfer at the same time: one travels while the host unpacks another. Each takes one of the ten sessions that `sshd` allows
+/// on a connection.
+const TRANSFERS_MAX: usize = 3;
 
 /// Bytes per read.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -162,25 +168,40 @@ impl Way<'_> {
                 detail: format!("`{}` is no image reference", escape::line(odd)),
             });
         }
-        for (image, why) in self.pull(images, progress).await? {
-            let others = self.others.iter().map(|(node, access)| (*node, access));
-            let transferred = from_any((self.of, self.from), others, async |(of, from)| {
-                self.transfer(of, from, &image, &mut *progress).await
-            })
-            .await;
-            transferred.map_err(|failure| match failure {
-                SshFailure::Command { detail, .. } => SshFailure::Command {
-                    doing: format!("getting image {image}"),
-                    detail: format!(
-                        "it could not be pulled ({why}), nor copied from {} ({detail}) or another node; let containerd there reach the registry, or \
-                         import the image with `ctr --namespace k8s.io images import`",
-                        self.of
-                    ),
-                },
-                failure => failure,
-            })?;
-        }
-        Ok(())
+        let lacking = self.pull(images, progress).await?;
+        let progress = RefCell::new(progress);
+        let copies = lacking
+            .iter()
+            .map(|(image, why)| self.copy(image, why, |line| (progress.borrow_mut())(line)));
+        stream::iter(copies)
+            .buffer_unordered(TRANSFERS_MAX)
+            .try_collect()
+            .await
+    }
+
+    /// Transfers an image from any node that has it. `why` is the reason why it could not be pulled.
+    async fn copy(
+        &self,
+        image: &str,
+        why: &str,
+        mut progress: impl FnMut(String),
+    ) -> Result<(), SshFailure> {
+        let others = self.others.iter().map(|(node, access)| (*node, access));
+        let transferred = from_any((self.of, self.from), others, async |(of, from)| {
+            self.transfer(of, from, image, &mut progress).await
+        })
+        .await;
+        transferred.map_err(|failure| match failure {
+            SshFailure::Command { detail, .. } => SshFailure::Command {
+                doing: format!("getting image {image}"),
+                detail: format!(
+                    "it could not be pulled ({why}), nor copied from {} ({detail}) or another node; let containerd there reach the registry, or \
+                     import the image with `ctr --namespace k8s.io images import`",
+                    self.of
+                ),
+            },
+            failure => failure,
+        })
     }
 
     /// Replaces the host's builds of these images by those of the node. A containerd that discards unpacked layers cannot export them. Then the host
