@@ -19,6 +19,7 @@ mod images;
 mod login;
 mod requests;
 mod send;
+mod silence;
 
 use std::{
     collections::BTreeMap,
@@ -38,6 +39,7 @@ use tokio::{sync::Mutex, time::timeout};
 
 use crate::{seam::HostError, side_by_side::side_by_side};
 use channel::{Channel, Opened, end_shared};
+use silence::Silence;
 
 pub use archives::RestoreSource;
 pub use binary::NodeBinary;
@@ -118,6 +120,7 @@ struct Host {
     acting: Mutex<Option<Channel>>,
     /// Locked while the binary is uploaded to the host.
     copying: Arc<Mutex<()>>,
+    silence: Silence,
 }
 
 impl SshHosts {
@@ -138,6 +141,7 @@ impl SshHosts {
                     looking: Mutex::default(),
                     acting: Mutex::default(),
                     copying: Arc::default(),
+                    silence: Silence::default(),
                 };
                 (node, host)
             })
@@ -172,6 +176,7 @@ impl SshHosts {
         let Some(host) = self.hosts.get(node) else {
             return;
         };
+        host.silence.end();
         host.looking.lock().await.take();
         host.acting.lock().await.take();
         end_shared(&self.common.control, &host.way).await;
@@ -181,6 +186,7 @@ impl SshHosts {
     /// fast.
     pub async fn close(&self, shared: bool) {
         for host in self.hosts.values() {
+            host.silence.end();
             host.looking.lock().await.take();
             host.acting.lock().await.take();
             if shared {
@@ -201,11 +207,24 @@ impl SshHosts {
         let (common, copying) = (self.common.clone(), host.copying.clone());
         let opening = tokio::spawn(async move { open(&common, &access, &copying).await });
         match opening.await {
-            Ok(opened) => opened,
+            Ok(opened) => opened.inspect(|_| host.silence.end()),
             Err(error) => Err(SshFailure::Here {
                 detail: format!("opening a channel ended early: {error}"),
             }),
         }
+    }
+
+    /// Counts a failed observation of a host, see [`silence`].
+    fn note_silence(&self, host: &Host, failure: &SshFailure) {
+        let (common, way) = (self.common.clone(), host.way.clone());
+        host.silence.note(failure, move || {
+            let (common, access) = (common.clone(), way.look());
+            async move {
+                let hash = common.binary.hash();
+                Channel::open(&common.control, &access?, hash).await?;
+                Ok(())
+            }
+        });
     }
 
     /// Sends a request. `on_answer` gets each response and decides which one is the last.

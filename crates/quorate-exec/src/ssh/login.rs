@@ -8,7 +8,7 @@ use tokio::{
 };
 
 /// Maximum number of parallel logins. By default, `sshd` drops some connections when ten are not authenticated yet (`MaxStartups`).
-const AT_ONCE: usize = 8;
+pub(super) const AT_ONCE: usize = 8;
 
 /// How long a login waits for others. Those that take longer have usually passed the jump host, and wait for a host that is down.
 const WAIT_MAX: Duration = Duration::from_secs(5);

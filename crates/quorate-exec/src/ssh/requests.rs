@@ -41,12 +41,15 @@ impl Hosts for SshHosts {
             _ => Handled::Strange("a report"),
         };
         let what = format!("host {on}");
-        match timeout_at(
-            begun + REPORT_MAX,
-            self.ask(on, Purpose::Look, &call, &mut on_answer),
-        )
-        .await
-        {
+        let asked = async {
+            let host = self.host(on)?;
+            if let Some(failure) = host.silence.cause() {
+                return Err(failure);
+            }
+            let answer = self.ask(on, Purpose::Look, &call, &mut on_answer).await;
+            answer.inspect_err(|failure| self.note_silence(host, failure))
+        };
+        match timeout_at(begun + REPORT_MAX, asked).await {
             Ok(Ok(Ok(report))) => Seen::now(*report),
             Ok(Ok(Err(detail))) => Seen::Unknown(Missing::no_answer(what, detail)),
             Ok(Err(failure)) => {

@@ -14,12 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::FutureExt as _;
 use quorate_exec::{
     Control, HostError, Hosts as _, Look, NodeBinary, SshAccess, SshHosts, SshSettings,
 };
 use quorate_plan::{
     Change, Claim, Fence, HostState, NodeName, Observation, Operator, Request, Sealed,
-    SecretTransfer, Seen, observation::HostReport, state,
+    SecretTransfer, Seen, health::SILENT_LOOKS_MIN, observation::HostReport, state,
 };
 use sshd::Sshd;
 
@@ -303,13 +304,26 @@ async fn hangs() {
     let rig = Rig::new();
     rig.sshd.freeze();
     let begun = Instant::now();
-    let why = why(rig.report().await);
-    assert!(why.contains("it does not answer"), "{why}");
+    let cause = why(rig.report().await);
+    assert!(cause.contains("it does not answer"), "{cause}");
     assert!(
         begun.elapsed() < Duration::from_secs(25),
         "{:?}",
         begun.elapsed()
     );
+    // Once the host counts as down, observations do not wait for it.
+    for _ in 1..SILENT_LOOKS_MIN {
+        assert_eq!(why(rig.report().await), cause);
+    }
+    assert_eq!(rig.report().now_or_never().map(why), Some(cause));
+    rig.sshd.thaw();
+    let answers = async {
+        while rig.report().await.get().is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let answered = tokio::time::timeout(Duration::from_secs(60), answers).await;
+    answered.expect("the host is observed again");
     rig.end().await;
 }
 

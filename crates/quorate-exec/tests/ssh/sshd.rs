@@ -110,6 +110,11 @@ impl Sshd {
         self.signal(Signal::SIGSTOP);
     }
 
+    /// Lets a frozen server continue.
+    pub fn thaw(&self) {
+        self.signal(Signal::SIGCONT);
+    }
+
     fn signal(&self, signal: Signal) {
         // The child process is `unshare`. Its only child is the server, which is the first process of its namespace.
         let parent = self.child.id();
