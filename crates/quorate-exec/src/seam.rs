@@ -26,7 +26,8 @@ pub struct Ticket {
 
 /// The hosts of one cluster, each with its own connection.
 ///
-/// Implementations do not retry. A failed observation returns [`Seen::Unknown`], and the caller decides how to continue.
+/// Implementations do not repeat a request. A failed observation returns [`Seen::Unknown`], and the caller decides how to continue. For a host that
+/// counts as down, that may be the result of a recent attempt to connect.
 #[allow(
     async_fn_in_trait,
     reason = "driven on one task; no adapter has to be Send"
