@@ -100,6 +100,9 @@ pub struct Totals {
     pub retried: u64,
     /// Connection attempts to a backend that were added because the previous one was slow.
     pub hedged: u64,
+    /// Connections that went to another backend, because theirs became suspect before it had responded.
+    #[serde(default)]
+    pub moved: u64,
     /// How often the load balancer could not accept a client because descriptors or memory ran out.
     pub accept_failures: u64,
     /// Bytes from clients to backends.

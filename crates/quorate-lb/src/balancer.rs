@@ -25,7 +25,7 @@ use crate::backend::{Backend, Lease, RouteTable, Routes};
 use crate::config::{Config, ConfigError};
 use crate::health::Rules;
 use crate::link::Target;
-use crate::pool::{DrainError, MemberId, Pool, SavedBackend};
+use crate::pool::{DrainError, Eviction, MemberId, Pool, SavedBackend};
 use crate::probe::watch;
 use crate::takeover::Inherited;
 use crate::tls::{self, Trust};
@@ -178,11 +178,15 @@ impl Balancer {
         let (mailboxes, threads) = workers(&shared, count).map_err(StartError::Worker)?;
         let mailboxes = Arc::new(mailboxes);
         let told = Arc::clone(&mailboxes);
-        let reset = Box::new(move |backend: &Arc<Backend>| {
+        let evict = Box::new(move |backend: &Arc<Backend>, eviction| {
+            let command = match eviction {
+                Eviction::MoveUnanswered => Command::Move,
+                Eviction::ResetAll => Command::Reset,
+            };
             told.iter()
-                .for_each(|mailbox| mailbox.send(Command::Reset(Arc::clone(backend))));
+                .for_each(|mailbox| mailbox.send(command(Arc::clone(backend))));
         });
-        let pool = Arc::new(Pool::new(Rules::of(&config.health), table, reset));
+        let pool = Arc::new(Pool::new(Rules::of(&config.health), table, evict));
         let empty = Config {
             backends: Vec::new(),
             ..config.clone()
@@ -454,6 +458,7 @@ impl Balancer {
                 (&mut totals.unserved, &counters.unserved),
                 (&mut totals.retried, &counters.retried),
                 (&mut totals.hedged, &counters.hedged),
+                (&mut totals.moved, &counters.moved),
                 (&mut totals.accept_failures, &counters.accept_failures),
                 (&mut totals.bytes_up, &counters.bytes_up),
                 (&mut totals.bytes_down, &counters.bytes_down),

@@ -33,8 +33,17 @@ pub(crate) struct SavedBackend {
     pub drained: bool,
 }
 
-/// Resets every established connection to a backend.
-pub(crate) type Reset = Box<dyn Fn(&Arc<Backend>) + Send + Sync>;
+/// What happens to the connections of a backend that does not respond.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Eviction {
+    /// Those without a response so far go to another backend.
+    MoveUnanswered,
+    /// All are reset.
+    ResetAll,
+}
+
+/// Passes an eviction to the data path.
+pub(crate) type Evict = Box<dyn Fn(&Arc<Backend>, Eviction) + Send + Sync>;
 
 /// Why a backend was not drained.
 #[derive(Debug, thiserror::Error)]
@@ -121,7 +130,7 @@ struct Inner {
 pub(crate) struct Pool {
     started: Instant,
     table: Arc<RouteTable>,
-    reset: Reset,
+    evict: Evict,
     inner: Mutex<Inner>,
     looked: Notify,
     stalls: AtomicU64,
@@ -134,11 +143,11 @@ impl fmt::Debug for Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(rules: Rules, table: Arc<RouteTable>, reset: Reset) -> Pool {
+    pub(crate) fn new(rules: Rules, table: Arc<RouteTable>, evict: Evict) -> Pool {
         Pool {
             started: Instant::now(),
             table,
-            reset,
+            evict,
             inner: Mutex::new(Inner {
                 rules,
                 members: BTreeMap::new(),
@@ -321,6 +330,7 @@ impl Pool {
         }
         let backend = Arc::clone(&member.backend);
         let after = tracker.state();
+        let is_evaded = before != after && matches!(after, State::Suspect | State::Dead);
         if before != after {
             match after {
                 State::Suspect => member.suspected += 1,
@@ -335,8 +345,11 @@ impl Pool {
         }
         drop(inner);
         // After publishing the state: a client that is reset reconnects immediately, and must not get this backend again.
+        if is_evaded {
+            (self.evict)(&backend, Eviction::MoveUnanswered);
+        }
         if actions.contains(&Action::ResetEstablished) {
-            (self.reset)(&backend);
+            (self.evict)(&backend, Eviction::ResetAll);
         }
         if first_look || before != after {
             self.looked.notify_waiters();

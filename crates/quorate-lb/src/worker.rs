@@ -5,6 +5,7 @@ mod conn;
 mod dial;
 mod flow;
 mod freeze;
+mod opening;
 mod pipes;
 mod slots;
 
@@ -51,6 +52,8 @@ pub(crate) enum Command {
     Unlisten,
     /// Reset every connection on this backend.
     Reset(Arc<Backend>),
+    /// Move the connections to which this backend has not responded yet.
+    Move(Arc<Backend>),
     /// Take over connections of the previous process image.
     Adopt(Vec<Adopted>),
     /// Report all sockets, then pause until resumed. If the exec succeeds, that never happens.
@@ -69,6 +72,7 @@ pub(crate) struct Counters {
     pub unserved: AtomicU64,
     pub retried: AtomicU64,
     pub hedged: AtomicU64,
+    pub moved: AtomicU64,
     pub accept_failures: AtomicU64,
     pub bytes_up: AtomicU64,
     pub bytes_down: AtomicU64,
@@ -352,7 +356,7 @@ impl Worker {
                     return self.pause_accepts();
                 }
                 match socket::accept(&self.listeners[at].socket) {
-                    Ok(Some(client)) => self.begin(client),
+                    Ok(Some(client)) => self.begin(Conn::new(client)),
                     Ok(None) => {
                         self.one_less();
                         self.listeners[at].ready = false;
@@ -380,13 +384,13 @@ impl Worker {
     }
 
     /// Registers a new client and starts to look for a backend.
-    fn begin(&mut self, client: OwnedFd) {
+    fn begin(&mut self, conn: Conn) {
         self.mailbox
             .counters
             .accepted
             .fetch_add(1, Ordering::Relaxed);
-        let fd = client.as_raw_fd();
-        let key = self.conns.insert(Conn::new(client));
+        let fd = conn.client.as_raw_fd();
+        let key = self.conns.insert(conn);
         if let Err(err) = self.register(fd, key, ROLE_CLIENT) {
             warn!(%err, "cannot watch a client's socket");
             self.close(key, true);
@@ -427,6 +431,7 @@ impl Worker {
                     self.listeners.clear();
                 }
                 Command::Reset(backend) => self.reset(&backend),
+                Command::Move(backend) => self.move_unanswered(&backend),
                 Command::Adopt(connections) => self.adopt(connections),
                 Command::Freeze { reply, resume } => self.freeze(&reply, &resume),
                 Command::Quit => {

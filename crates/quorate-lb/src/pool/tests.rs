@@ -19,16 +19,17 @@ fn rig(count: u8) -> Rig {
         settings: Connections::default(),
         slow_start: MS(0),
     };
-    let reset: Reset = Box::new(move |backend| {
-        seen.lock()
-            .expect("not poisoned")
-            .push(backend.name.clone());
+    let evict: Evict = Box::new(move |backend, eviction| {
+        if eviction == Eviction::ResetAll {
+            let mut seen = seen.lock().expect("not poisoned");
+            seen.push(backend.name.clone());
+        }
     });
     let rules = Rules {
         warm_up: MS(0),
         ..Rules::of(&Health::default())
     };
-    let pool = Arc::new(Pool::new(rules, Arc::new(RouteTable::new(routes)), reset));
+    let pool = Arc::new(Pool::new(rules, Arc::new(RouteTable::new(routes)), evict));
     for slot in 0..count {
         let name = char::from(b'a' + slot).to_string();
         let address = SocketAddr::from(([127, 0, 0, 1], 6443));

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 
 use crate::backend::Lease;
 use crate::worker::flow::{Flow, Ready, Tools, Turn};
+use crate::worker::opening::Opening;
 
 /// A connection attempt to a backend, or the resulting connection.
 #[derive(Debug)]
@@ -42,6 +43,8 @@ pub(crate) struct Conn {
     pub up: Flow,
     /// Backend to client.
     pub down: Flow,
+    /// What another backend would have to receive first.
+    pub opening: Opening,
 }
 
 /// The result of one turn of relaying.
@@ -73,6 +76,7 @@ impl Conn {
             upstream_ready: Ready::default(),
             up: Flow::default(),
             down: Flow::default(),
+            opening: Opening::begin(),
         }
     }
 
@@ -102,6 +106,7 @@ impl Conn {
             tools,
             &mut moved[0],
             self.down.finished,
+            |read| self.opening.add(read),
         )?;
         let down = self.down.pump(
             (upstream, &mut self.upstream_ready),
@@ -109,6 +114,7 @@ impl Conn {
             tools,
             &mut moved[1],
             self.up.finished,
+            |_| self.opening.end(),
         )?;
         match (up, down) {
             (Turn::Finished, Turn::Finished) => Ok(Relayed::Finished),

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use crate::socket::{finish, read, write};
+use crate::worker::opening::OPENING_BYTES_MAX;
 use crate::worker::pipes::{Pipe, Pipes};
 
 /// The most bytes read in one call when copying. A pipe of default size holds the same amount.
@@ -12,6 +13,9 @@ pub(crate) const SCRATCH_BYTES: usize = 64 << 10;
 
 /// A read of this size indicates a bulk transfer. From here on `splice` is cheaper than copying.
 const BULK_BYTES: usize = 32 << 10;
+
+// Spliced bytes cannot be recorded, so an opening must have ended by then.
+const _: () = assert!(OPENING_BYTES_MAX < BULK_BYTES);
 
 /// A splice below this size is inefficient. After this many in a row copying is cheaper again.
 const SMALL_BYTES: usize = 16 << 10;
@@ -91,7 +95,7 @@ impl Flow {
     }
 
     /// Moves the available bytes, and adds those written to `moved`. With `last`, the end of the source is not passed on: the other direction has
-    /// ended too, so closing the socket is enough.
+    /// ended too, so closing the socket is enough. `copied` gets the bytes of each read except splices, and no bytes at the end of the source.
     pub(crate) fn pump(
         &mut self,
         (from, from_ready): (&OwnedFd, &mut Ready),
@@ -99,6 +103,7 @@ impl Flow {
         tools: &mut Tools,
         moved: &mut u64,
         last: bool,
+        mut copied: impl FnMut(&[u8]),
     ) -> io::Result<Turn> {
         let start = *moved;
         loop {
@@ -123,7 +128,13 @@ impl Flow {
             if self.bulk {
                 self.splice(from, from_ready, tools)?;
             } else {
-                self.copy((from, from_ready), (to, to_ready), tools, moved)?;
+                self.copy(
+                    (from, from_ready),
+                    (to, to_ready),
+                    tools,
+                    moved,
+                    &mut copied,
+                )?;
             }
         }
     }
@@ -173,11 +184,13 @@ impl Flow {
         (to, to_ready): (&OwnedFd, &mut Ready),
         tools: &mut Tools,
         moved: &mut u64,
+        copied: &mut impl FnMut(&[u8]),
     ) -> io::Result<()> {
         let Some(count) = read(from, &mut tools.scratch)? else {
             from_ready.readable = false;
             return Ok(());
         };
+        copied(&tools.scratch[..count]);
         if count == 0 {
             self.ended = true;
             return Ok(());

@@ -98,15 +98,17 @@ impl Worker {
     /// Takes over connections of the previous process image. The sender has already counted them.
     pub(super) fn adopt(&mut self, connections: Vec<Adopted>) {
         for adopted in connections {
+            let mut conn = Conn::new(adopted.client);
+            // The previous image may have read from the client. A connection that it was moving holds those bytes.
+            conn.opening.end();
+            conn.up = adopt_flow(adopted.up, &mut self.tools.pipes);
             let Some((socket, lease)) = adopted.upstream else {
-                self.begin(adopted.client);
+                self.begin(conn);
                 continue;
             };
-            let fds = (adopted.client.as_raw_fd(), socket.as_raw_fd());
-            let mut conn = Conn::new(adopted.client);
+            let fds = (conn.client.as_raw_fd(), socket.as_raw_fd());
             conn.legs[0] = Some(Leg { socket, lease });
             conn.phase = Phase::Relaying(0);
-            conn.up = adopt_flow(adopted.up, &mut self.tools.pipes);
             conn.down = adopt_flow(adopted.down, &mut self.tools.pipes);
             let key = self.conns.insert(conn);
             // Registration reports the current readiness, so no event since the exec is missed.

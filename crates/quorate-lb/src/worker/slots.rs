@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn a_record_stays_small() {
         // A thousand idle watches need a thousand of these records, so every byte counts.
-        assert!(size_of::<Entry<crate::worker::conn::Conn>>() <= 104);
+        assert!(size_of::<Entry<crate::worker::conn::Conn>>() <= 112);
     }
 
     #[test]

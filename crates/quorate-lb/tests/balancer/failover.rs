@@ -6,9 +6,11 @@ use std::time::Duration;
 use quorate_lb::Balancer;
 use quorate_lb::config::Config;
 use quorate_lb::health::State;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 use crate::backends::{Ca, Fake, Mode};
-use crate::client::{Held, hold, until};
+use crate::client::{Held, hold, line, until, within};
 use crate::{Rig, all_up, backend, becomes};
 
 fn split(held: Vec<Held>, name: &str) -> (Vec<Held>, Vec<Held>) {
@@ -85,6 +87,83 @@ async fn a_slow_process_on_a_live_host_keeps_its_connections() {
     for held in &mut held {
         held.alive().await.expect("it outlived the silence");
     }
+}
+
+/// Connects without waiting for a response, and sends `opening`. Returns when `name` has `count` connections.
+async fn unanswered(balancer: &Balancer, opening: &[u8], (name, count): (&str, u32)) -> TcpStream {
+    let mut stream = TcpStream::connect(balancer.listen_address())
+        .await
+        .expect("connected");
+    stream.write_all(opening).await.expect("sent");
+    let connections = || backend(balancer, name).connections;
+    until("it is forwarded", connections, |now| *now == count).await;
+    stream
+}
+
+#[tokio::test]
+async fn unanswered_connections_leave_a_frozen_backend_with_all_their_bytes() {
+    let rig = Rig::new();
+    let fakes = rig.fakes(&["a", "b"]);
+    let balancer = rig.balancer(patient(&rig, &fakes)).await;
+    all_up(&balancer).await;
+    balancer.drain("b", false).expect("drained");
+    let mut answered = hold(balancer.listen_address(), 1).await;
+    // The backend only responds to a whole line.
+    let mut silent = unanswered(&balancer, b"", ("a", 2)).await;
+    let mut begun = unanswered(&balancer, b"ho", ("a", 3)).await;
+    balancer.undrain("b").expect("undrained");
+    fakes[0].set(Mode::Frozen);
+    begun.write_all(b"l").await.expect("sent");
+    let moved = || balancer.status().totals.moved;
+    until("both have moved", moved, |moved| *moved == 2).await;
+    for (stream, rest) in [(&mut silent, "hold\n"), (&mut begun, "d\n")] {
+        stream.write_all(rest.as_bytes()).await.expect("sent");
+        assert_eq!(line(stream).await.expect("served"), "b");
+    }
+    fakes[0].set(Mode::Ready);
+    answered[0].alive().await.expect("it has stayed");
+    let seen = backend(&balancer, "a");
+    assert_eq!((seen.connections, seen.resets_total), (1, 0));
+}
+
+#[tokio::test]
+async fn a_client_that_has_closed_its_side_is_moved_too() {
+    let rig = Rig::new();
+    let fakes = rig.fakes(&["a", "b"]);
+    let mut config = patient(&rig, &fakes);
+    // Time for the client to arrive first.
+    config.health.suspect_after = Duration::from_secs(2);
+    config.health.dead_after = Duration::from_secs(4);
+    config.health.dead_after_max = Duration::from_secs(4);
+    config.health.dial_timeout = Duration::from_secs(4);
+    let balancer = rig.balancer(config).await;
+    all_up(&balancer).await;
+    balancer.drain("b", false).expect("drained");
+    fakes[0].set(Mode::Frozen);
+    let mut client = unanswered(&balancer, b"hold\nlast words", ("a", 1)).await;
+    balancer.undrain("b").expect("undrained");
+    client.shutdown().await.expect("closed");
+    let mut received = String::new();
+    let read = within("the end", client.read_to_string(&mut received)).await;
+    read.expect("no reset");
+    assert_eq!(received, "b\nlast words");
+}
+
+#[tokio::test]
+async fn unanswered_connections_stay_if_no_other_backend_is_up() {
+    let rig = Rig::new();
+    let fakes = rig.fakes(&["a", "b"]);
+    let balancer = rig.balancer(patient(&rig, &fakes)).await;
+    all_up(&balancer).await;
+    fakes[1].set(Mode::NotReady);
+    becomes(&balancer, "b", State::NotReady).await;
+    let mut client = unanswered(&balancer, b"hold", ("a", 1)).await;
+    fakes[0].set(Mode::Frozen);
+    becomes(&balancer, "a", State::Suspect).await;
+    client.write_all(b"\n").await.expect("sent");
+    fakes[0].set(Mode::Ready);
+    assert_eq!(line(&mut client).await.expect("served"), "a");
+    assert_eq!(balancer.status().totals.moved, 0);
 }
 
 #[tokio::test]
