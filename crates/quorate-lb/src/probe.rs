@@ -217,7 +217,9 @@ async fn keep(pool: &Pool, target: &Target, stream: TlsStream<TcpStream>) -> End
         ping_next = sent + health.ping_interval;
         let mut pong = pin!(pings.ping(h2::Ping::opaque()));
         let mut waited = Duration::ZERO;
-        let mut look = pool.limits(id).suspect;
+        // The host is first asked at this time. A slow backend's two limits are equal, and its host still needs time to answer.
+        let limits = pool.limits(id);
+        let mut look = limits.suspect.min(limits.dead / 2);
         let mut alarm = pin!(sleep(look));
         let mut host = HostCheck::default();
         loop {

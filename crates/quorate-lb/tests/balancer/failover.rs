@@ -89,6 +89,25 @@ async fn a_slow_process_on_a_live_host_keeps_its_connections() {
     }
 }
 
+/// The limits also become equal when the round trips of an overloaded backend raise both to their maximum.
+#[tokio::test]
+async fn a_live_host_is_asked_even_if_suspect_and_dead_have_the_same_limit() {
+    let rig = Rig::new();
+    let fakes = rig.fakes(&["a", "b"]);
+    let mut config = patient(&rig, &fakes);
+    config.health.suspect_after = Duration::from_secs(1);
+    config.health.dead_after = Duration::from_secs(1);
+    let balancer = rig.balancer(config).await;
+    all_up(&balancer).await;
+    fakes[0].set(Mode::Frozen);
+    let state = || backend(&balancer, "a").state;
+    until("it is late", state, |state| *state != State::Up).await;
+    // Several more checks.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let seen = backend(&balancer, "a");
+    assert_eq!((seen.state, seen.ejected_total), (State::Suspect, 0));
+}
+
 /// Connects without waiting for a response, and sends `opening`. Returns when `name` has `count` connections.
 async fn unanswered(balancer: &Balancer, opening: &[u8], (name, count): (&str, u32)) -> TcpStream {
     let mut stream = TcpStream::connect(balancer.listen_address())
