@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use crate::lab::wait_until;
+use crate::lab::{BACKENDS, wait_until};
 
 /// How long a client waits for a response.
 pub const TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,6 +40,18 @@ impl Client {
             clients.last().is_some_and(|last| last.backend == backend)
         })?;
         clients.pop().context("no connection")
+    }
+
+    /// Like [`Self::reach`], with only a few attempts.
+    pub fn try_reach(address: SocketAddr, backend: usize) -> Option<Self> {
+        let mut others = Vec::new();
+        for _ in 0..2 * BACKENDS {
+            match Self::connect(address).ok()? {
+                client if client.backend == backend => return Some(client),
+                client => others.push(client),
+            }
+        }
+        None
     }
 
     pub fn round_trip(&mut self) -> io::Result<()> {

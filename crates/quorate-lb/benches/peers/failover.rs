@@ -128,7 +128,8 @@ pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
     let mut clients = Vec::new();
     for proxy in &proxies {
         for backend in 0..BACKENDS {
-            clients.push((proxy, backend, Client::reach(proxy.address, backend)?, 0));
+            let client = Client::reach(proxy.address, backend)?;
+            clients.push((proxy, backend, Some(client), 0));
         }
     }
     // The load comes as a surprise, when the limits are at their lowest.
@@ -153,13 +154,18 @@ pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
         lab.set(burst % BACKENDS, Fault::Frozen, true)?;
         thread::sleep(Duration::from_millis(20));
         lab.set(burst % BACKENDS, Fault::Frozen, false)?;
-        for (proxy, backend, client, resets) in &mut clients {
+        for (proxy, backend, kept, resets) in &mut clients {
+            // A load balancer may avoid a healthy backend for minutes. The others must not wait for it.
+            let Some(client) = kept else {
+                *kept = Client::try_reach(proxy.address, *backend);
+                continue;
+            };
             client
                 .stream
                 .set_read_timeout(Some(Duration::from_secs(60)))?;
             if client.round_trip().is_err() {
                 *resets += 1;
-                *client = Client::reach(proxy.address, *backend)?;
+                *kept = None;
             }
         }
         thread::sleep(Duration::from_secs(1));
