@@ -26,7 +26,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("quorate-kube", &["quorate-tls"]),
     ("quorate-http", &["quorate-tls"]),
     ("quorate-aws", &["quorate-http"]),
-    ("quorate-lb", &[]),
+    ("quorate-lb", &["quorate-tls"]),
     ("quorate-bundle", &["quorate-http"]),
     ("quorate-local", &[]),
     (

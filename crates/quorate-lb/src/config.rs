@@ -227,18 +227,7 @@ pub enum ConfigError {
         ca_file: PathBuf,
         /// The reason.
         #[source]
-        err: rustls_pki_types::pem::Error,
-    },
-    /// The certificates in the CA file are not usable as roots.
-    #[error("{}: `health.ca_file`: `{}` holds a certificate that cannot be a root", path.display(), ca_file.display())]
-    Root {
-        /// The configuration.
-        path: PathBuf,
-        /// The CA file it names.
-        ca_file: PathBuf,
-        /// The reason.
-        #[source]
-        err: rustls::Error,
+        err: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
@@ -445,6 +434,6 @@ mod tests {
         let ca = dir.path().join("ca.crt");
         std::fs::write(&ca, "nothing here\n").expect("written");
         let text = format!(r#"{{"listen": "0.0.0.0:1", "health": {{"ca_file": {ca:?}}}}}"#);
-        refused(&text, "expected at least one certificate");
+        refused(&text, "it holds no certificate in PEM form");
     }
 }

@@ -1,4 +1,4 @@
-//! The TLS configurations of all clients, with ring. Only `quorate-lb` has its own. Start at [`client`].
+//! The TLS configurations of all clients, with ring. Start at [`client`].
 
 mod any_certificate;
 mod pem;
