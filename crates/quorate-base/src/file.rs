@@ -4,7 +4,7 @@
 use std::{
     fs::{self, File, OpenOptions, Permissions},
     io::{self, Write as _},
-    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process,
     sync::atomic::{AtomicU64, Ordering},
@@ -18,9 +18,66 @@ const UNFINISHED: &str = ".quorate-new";
 /// # Errors
 /// If the new file cannot be written or renamed. An existing file is unchanged in that case.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let new = Unfinished::write(path, bytes, mode)?;
-    fs::rename(&new.path, path)?;
-    sync(&new.folder)
+    let mut new = Replacement::begin(path)?;
+    new.file().write_all(bytes)?;
+    new.finish(mode)
+}
+
+/// Makes `path` a symbolic link to `target`. Replaces an existing file or link.
+///
+/// # Errors
+/// Like [`replace`].
+pub fn replace_link(path: &Path, target: &Path) -> io::Result<()> {
+    let new = Unfinished::beside(path)?;
+    symlink(target, &new.path)?;
+    new.rename(path)
+}
+
+/// Like [`replace`], for content that arrives in parts. The existing file is unchanged until [`Replacement::finish`].
+#[derive(Debug)]
+pub struct Replacement {
+    to: PathBuf,
+    file: File,
+    new: Unfinished,
+}
+
+impl Replacement {
+    /// Creates an empty temporary file for `path`, which only its owner can access.
+    ///
+    /// # Errors
+    /// If it cannot be created.
+    pub fn begin(path: &Path) -> io::Result<Self> {
+        let new = Unfinished::beside(path)?;
+        let mut options = OpenOptions::new();
+        let options = options.write(true).create_new(true).mode(0o600);
+        Ok(Self {
+            to: path.to_owned(),
+            file: options.open(&new.path)?,
+            new,
+        })
+    }
+
+    /// The temporary file.
+    pub fn file(&mut self) -> &mut File {
+        &mut self.file
+    }
+
+    /// Gives the file exactly this mode, and its name.
+    ///
+    /// # Errors
+    /// Like [`replace`].
+    pub fn finish(self, mode: u32) -> io::Result<()> {
+        let to = self.to.clone();
+        self.close(mode)?.rename(&to)
+    }
+
+    /// A program cannot be started while its file is open for writing.
+    fn close(self, mode: u32) -> io::Result<Unfinished> {
+        // This mode is not reduced by the umask.
+        self.file.set_permissions(Permissions::from_mode(mode))?;
+        self.file.sync_all()?;
+        Ok(self.new)
+    }
 }
 
 /// Creates the file at `path` with exactly this mode.
@@ -28,7 +85,9 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 /// # Errors
 /// [`io::ErrorKind::AlreadyExists`] if `path` exists; otherwise like [`replace`].
 pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let new = Unfinished::write(path, bytes, mode)?;
+    let mut new = Replacement::begin(path)?;
+    new.file().write_all(bytes)?;
+    let new = new.close(mode)?;
     match fs::hard_link(&new.path, path) {
         Err(err) if err.kind() == io::ErrorKind::AlreadyExists => return Err(err),
         // The file system has no hard links. Reserve the name with an empty file instead.
@@ -79,7 +138,8 @@ fn folder_of(path: &Path) -> &Path {
     }
 }
 
-/// A temporary file with the new content. It is removed when this value is dropped.
+/// The name of a temporary file. The file is removed when this value is dropped.
+#[derive(Debug)]
 struct Unfinished {
     path: PathBuf,
     /// The folder. It is locked, unless another writer has locked it.
@@ -87,7 +147,7 @@ struct Unfinished {
 }
 
 impl Unfinished {
-    fn write(to: &Path, bytes: &[u8], mode: u32) -> io::Result<Self> {
+    fn beside(to: &Path) -> io::Result<Self> {
         let name = to.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         // The leading dot hides the file from the kubelet's manifest folder.
         let mut name = format!(".{}{UNFINISHED}", name.to_string_lossy());
@@ -104,17 +164,12 @@ impl Unfinished {
             Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
             _ => {}
         }
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode & 0o700)
-            .open(&path)?;
-        let new = Self { path, folder };
-        file.write_all(bytes)?;
-        // This mode is not reduced by the umask.
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.sync_all()?;
-        Ok(new)
+        Ok(Self { path, folder })
+    }
+
+    fn rename(self, to: &Path) -> io::Result<()> {
+        fs::rename(&self.path, to)?;
+        sync(&self.folder)
     }
 }
 
@@ -183,5 +238,34 @@ mod tests {
             }
         });
         assert_eq!(names(dir.path()), ["shared"]);
+    }
+
+    #[test]
+    fn an_abandoned_replacement_leaves_the_old_file_and_nothing_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("kubelet");
+        replace(&path, b"old", 0o755).unwrap();
+        let mut new = Replacement::begin(&path).unwrap();
+        new.file().write_all(b"half").unwrap();
+        assert_eq!(
+            new.file().metadata().unwrap().permissions().mode() & 0o077,
+            0
+        );
+        drop(new);
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_link_replaces_a_file_or_a_link_without_following_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let [path, first, second] = ["current", "1", "2"].map(|name| folder.path().join(name));
+        replace(&path, b"old", 0o600).unwrap();
+        replace(&first, b"first", 0o600).unwrap();
+        replace_link(&path, &first).unwrap();
+        replace_link(&path, &second).unwrap();
+        assert_eq!(fs::read_link(&path).unwrap(), second);
+        assert_eq!(fs::read(&first).unwrap(), b"first");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
     }
 }

@@ -2,11 +2,12 @@
 
 use std::{
     fs,
-    io::ErrorKind,
-    os::unix::fs::{MetadataExt as _, chown},
+    io::{ErrorKind, Write as _},
+    os::unix::fs::{MetadataExt as _, fchown},
     path::Path,
 };
 
+use quorate_base::file::Replacement;
 use quorate_kube::KubeconfigError;
 use zeroize::Zeroizing;
 
@@ -46,14 +47,17 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let meta = fs::metadata(path).map_err(FileError::new("look at", path))?;
     // If the path is a link, replace its target and keep the link.
     let place = fs::canonicalize(path).map_err(FileError::new("follow", path))?;
-    let new = place.with_extension("quorate-led");
-    durable::write(&new, bytes, meta.mode() & 0o7777)?;
-    match chown(&new, Some(meta.uid()), Some(meta.gid())) {
-        // Without root rights, the file already has the correct owner.
-        Err(err) if err.kind() == ErrorKind::PermissionDenied => {}
-        result => result.map_err(FileError::new("give away", &new))?,
-    }
-    durable::rename(&new, &place)
+    let write = || {
+        let mut new = Replacement::begin(&place)?;
+        new.file().write_all(bytes)?;
+        match fchown(new.file(), Some(meta.uid()), Some(meta.gid())) {
+            // Without root rights, the file already has the correct owner.
+            Err(err) if err.kind() == ErrorKind::PermissionDenied => {}
+            result => result?,
+        }
+        new.finish(meta.mode() & 0o7777)
+    };
+    write().map_err(FileError::new("write", &place))
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, Permissions},
-    os::unix::fs::{PermissionsExt, symlink},
+    fs,
     path::{Path, PathBuf},
 };
 
 use nix::sys::statvfs::{FsFlags, statvfs};
+use quorate_base::file::{Replacement, replace_link};
 use quorate_plan::{
     HostState, Permit, guard::may_restart_runtime, kubeadm::RuntimeSettings, spec::Packages, state,
 };
@@ -213,21 +213,14 @@ fn place_files(
 pub(super) fn place_file(file: &BundleFile, folder: &Path, to: &Path) -> Result<(), ActionError> {
     let parent = to.parent().expect("a program has a parent directory");
     fs::create_dir_all(parent).map_err(FileError::new("make the folder", parent))?;
-    let new = to.with_file_name(format!(".{}.quorate-new", file.name()));
-    durable::remove(&new)?;
-    let read_only = statvfs(folder).is_ok_and(|fs| fs.flags().contains(FsFlags::ST_RDONLY));
-    if read_only {
+    if statvfs(folder).is_ok_and(|fs| fs.flags().contains(FsFlags::ST_RDONLY)) {
         file.check(folder, &mut std::io::sink())?;
-        symlink(file.under(folder), &new).map_err(FileError::new("link", &new))?;
-    } else {
-        let mut out = File::create_new(&new).map_err(FileError::new("create", &new))?;
-        file.check(folder, &mut out)?;
-        out.set_permissions(Permissions::from_mode(0o755))
-            .and_then(|()| out.sync_all())
-            .map_err(FileError::new("write", &new))?;
+        return Ok(replace_link(to, &file.under(folder)).map_err(FileError::new("link", to))?);
     }
-    // Replace the file by renaming: the old program may be running.
-    Ok(durable::rename(&new, to)?)
+    // The old program may be running, so its file cannot be overwritten.
+    let mut new = Replacement::begin(to).map_err(FileError::new("create", to))?;
+    file.check(folder, new.file())?;
+    Ok(new.finish(0o755).map_err(FileError::new("write", to))?)
 }
 
 /// The systemd unit that kubeadm expects from the kubelet's package.
@@ -264,6 +257,8 @@ ExecStart=/usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use quorate_plan::observation::Cgroup;
 
     use super::*;

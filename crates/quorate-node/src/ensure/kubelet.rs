@@ -4,9 +4,10 @@
 //! restarts the kubelet (`kubeadm init phase kubelet-finalize`). Pods that are scheduled at the time of that restart may wait for minutes. So this
 //! module starts the kubelet with the final configuration.
 
-use std::{os::unix::fs::symlink, path::Path, sync::OnceLock, time::Duration};
+use std::{path::Path, sync::OnceLock, time::Duration};
 
 use base64::Engine as _;
+use quorate_base::file::replace_link;
 use quorate_plan::{Permit, state};
 use zeroize::Zeroizing;
 
@@ -64,10 +65,7 @@ fn rotating(paths: &Paths) -> Result<(), ActionError> {
         let pair = current.with_file_name(name);
         let both = Zeroizing::new([certificate.as_slice(), key.as_slice()].concat());
         durable::write(&pair, &both, 0o600)?;
-        let new = current.with_file_name(".kubelet-client.quorate-new");
-        durable::remove(&new)?;
-        symlink(&pair, &new).map_err(FileError::new("link", &new))?;
-        durable::rename(&new, &current)?;
+        replace_link(&current, &pair).map_err(FileError::new("link", &current))?;
     }
     let text = Zeroizing::new(pointing(&text));
     Ok(durable::write(&path, text.as_bytes(), 0o600)?)
