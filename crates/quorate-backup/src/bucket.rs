@@ -3,10 +3,9 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    fs::{DirBuilder, File},
+    fs::File,
     io::{self, Read, Write},
     num::NonZeroU16,
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -20,7 +19,7 @@ use quorate_base::escape;
 use quorate_plan::{ClusterName, s3_url::S3Url};
 
 use crate::{
-    Hashed, has_room,
+    Hashed, Partial, has_room,
     store::{self, RECORD, Record, Store},
 };
 
@@ -181,21 +180,17 @@ impl Bucket {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), BucketError> {
         let failed = unusable(&store.folder);
-        let mut folder = DirBuilder::new();
-        folder.recursive(true).mode(0o700);
-        folder.create(&store.folder).map_err(&failed)?;
-        let partial = tempfile::NamedTempFile::with_prefix_in(".partial-", &store.folder);
-        let partial = partial.map_err(&failed)?;
-        has_room(partial.as_file(), record.bytes).map_err(&failed)?;
+        let partial = Partial::create(&store.folder).map_err(&failed)?;
+        has_room(partial.file(), record.bytes).map_err(&failed)?;
         let save = |part: &[u8]| {
-            let mut file = partial.as_file();
+            let mut file = partial.file();
             let saved = has_room(file, part.len() as u64).and_then(|()| file.write_all(part));
             saved.map_err(&failed)
         };
         if !self.read(record, save, progress).await? {
             return Err(BucketError::Damaged(store::name(&record.summary)));
         }
-        partial.as_file().sync_all().map_err(&failed)?;
+        partial.file().sync_all().map_err(&failed)?;
         store.add(partial.path(), record).map_err(&failed)
     }
 

@@ -6,8 +6,10 @@ pub mod archive;
 pub mod bucket;
 mod hashed;
 pub mod keys;
+mod partial;
 mod space;
 pub mod store;
 
 pub use hashed::Hashed;
+pub use partial::Partial;
 pub use space::has_room;

@@ -24,7 +24,7 @@ use super::{
     channel::Process,
     command::node_script,
     failure::SshFailure,
-    fetch::{PROGRESS_EVERY, Partial, download, greeted, here},
+    fetch::{PROGRESS_EVERY, begin, download, greeted, here},
 };
 
 /// How long a host may work on a database without a message. SSH notices a lost connection much earlier.
@@ -62,7 +62,7 @@ impl SshHosts {
         store: &Store,
         progress: &mut dyn FnMut(String),
     ) -> Result<Record, SshFailure> {
-        let partial = Partial::new(&store.folder, &order.node).map_err(here(&store.folder))?;
+        let partial = begin(&store.folder)?;
         let mut process = self.start(&order.node, "send-archive").await?;
         let mut stdin = process.stdin.take().expect("it was just started");
         let json = serde_json::to_vec(order).expect("an order is plain data");
@@ -78,7 +78,7 @@ impl SshHosts {
             sha256,
         };
         store
-            .add(&partial.path, &record)
+            .add(partial.path(), &record)
             .map_err(here(&store.folder))?;
         Ok(record)
     }

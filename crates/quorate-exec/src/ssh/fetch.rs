@@ -10,7 +10,7 @@ use std::{
 };
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use quorate_backup::has_room;
+use quorate_backup::{Partial, has_room};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
 use tokio::{
@@ -75,7 +75,7 @@ impl Backups {
                 detail: "there is no age recipient to encrypt the backup for".into(),
             });
         }
-        let partial = Partial::new(&self.folder, node).map_err(here(&self.folder))?;
+        let partial = begin(&self.folder)?;
         let mut process = Process::start(control, access, &backup_script(hash, &recipients))?;
         drop(process.stdin.take());
         greeted(&mut process, hash).await?;
@@ -83,7 +83,7 @@ impl Backups {
         let (bytes, sha256) = download(&mut process, &partial, progress).await?;
         let name = quorate_backup::store::conversion_name(&stem(node), &sha256);
         let path = self.folder.join(name);
-        let (from, to) = (partial.path.clone(), path.clone());
+        let (from, to) = (partial.path().to_owned(), path.clone());
         tokio::task::spawn_blocking(move || quorate_base::file::rename(&from, &to))
             .await
             .unwrap_or_else(|error| Err(io::Error::other(error)))
@@ -149,10 +149,10 @@ pub(super) async fn download(
     partial: &Partial,
     progress: &mut dyn FnMut(String),
 ) -> Result<(u64, String), SshFailure> {
-    let mut file = File::from_std(partial.file.try_clone().map_err(here(&partial.path))?);
+    let mut file = File::from_std(partial.file().try_clone().map_err(here(partial.path()))?);
     let taken = match take(&mut process.stdout, &mut file, progress).await {
         Ok(taken) => taken,
-        Err(Broken::Here(error)) => return Err(here(&partial.path)(error)),
+        Err(Broken::Here(error)) => return Err(here(partial.path())(error)),
         Err(Broken::Stalled) => {
             return Err(SshFailure::TimedOut {
                 detail: format!("{DOING}: nothing came for {} s", STALL_MAX.as_secs()),
@@ -175,10 +175,10 @@ pub(super) async fn download(
     };
     process.success(DOING).await?;
     progress("reading back what arrived".into());
-    let (bytes, sha256) = read_back(&mut file).await.map_err(here(&partial.path))?;
+    let (bytes, sha256) = read_back(&mut file).await.map_err(here(partial.path()))?;
     if (bytes, &sha256) != (taken.bytes, &taken.sha256) {
         return Err(SshFailure::Damaged {
-            what: partial.path.display().to_string(),
+            what: partial.path().display().to_string(),
             expected: format!("{} bytes with SHA-256 {}", taken.bytes, taken.sha256),
             seen: format!("{bytes} bytes with SHA-256 {sha256}"),
         });
@@ -198,82 +198,11 @@ fn stem(node: &NodeName) -> String {
     format!("{}-{}", &name[..WHOLE_MAX], &digest[..12])
 }
 
-/// An incomplete backup that only its owner can read. Two runs may download the same backup, so each uses a separate file and locks it while it is in
-/// use.
-pub(super) struct Partial {
-    pub(super) path: PathBuf,
-    file: std::fs::File,
-}
-
-/// Suffix of incomplete files.
-const PARTIAL: &str = ".age.partial";
-
-impl Partial {
-    /// Creates the file. First removes files of earlier runs that were killed, because a backup may have gigabytes.
-    pub(super) fn new(folder: &Path, node: &NodeName) -> io::Result<Self> {
-        use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-        let mut builder = std::fs::DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(folder)?;
-        sweep(folder, node)?;
-        let mut number = 0;
-        loop {
-            let name = format!(".{}.{}-{number}{PARTIAL}", stem(node), std::process::id());
-            let path = folder.join(name);
-            let created = std::fs::OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&path);
-            match created {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
-                created => {
-                    let partial = Self {
-                        path,
-                        file: created?,
-                    };
-                    partial.file.lock()?;
-                    has_room(&partial.file, 0)?;
-                    return Ok(partial);
-                }
-            }
-        }
-    }
-}
-
-impl Drop for Partial {
-    /// A complete backup has been renamed, so that nothing is removed.
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path);
-    }
-}
-
-/// Removes incomplete files of this host that no process writes to any more.
-fn sweep(folder: &Path, node: &NodeName) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        let of_node = name.strip_prefix(&format!(".{}", stem(node)));
-        let Some(run) = of_node.and_then(|rest| rest.strip_suffix(PARTIAL)) else {
-            continue;
-        };
-        // Matches `.cp-1.age.partial` and `.cp-1.4242-0.age.partial`, but not files of the host `cp-1.example.org`.
-        let is_run = |run: &str| {
-            run.bytes()
-                .all(|byte| byte.is_ascii_digit() || byte == b'-')
-        };
-        if !run.is_empty() && !run.strip_prefix('.').is_some_and(is_run) {
-            continue;
-        }
-        let about = entry.metadata()?;
-        // A new file is not locked yet.
-        let is_new = about.modified()?.elapsed().is_ok_and(|age| age < STALL_MAX);
-        if about.is_file() && !is_new && std::fs::File::open(entry.path())?.try_lock().is_ok() {
-            std::fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
+/// The file for a download, if the disk has its reserve.
+pub(super) fn begin(folder: &Path) -> Result<Partial, SshFailure> {
+    let partial = Partial::create(folder).map_err(here(folder))?;
+    has_room(partial.file(), 0).map_err(here(folder))?;
+    Ok(partial)
 }
 
 pub(super) fn here(path: &Path) -> impl FnOnce(io::Error) -> SshFailure {
@@ -399,9 +328,9 @@ mod tests {
 
     async fn taken(stream: &[u8]) -> (Result<Taken, Broken>, Vec<u8>) {
         let dir = tempfile::tempdir().unwrap();
-        let partial = Partial::new(dir.path(), &"cp-1".parse().unwrap()).unwrap();
-        let path = partial.path.clone();
-        let mut file = File::from_std(partial.file.try_clone().unwrap());
+        let partial = Partial::create(dir.path()).unwrap();
+        let path = partial.path().to_owned();
+        let mut file = File::from_std(partial.file().try_clone().unwrap());
         let result = take(&mut &*stream, &mut file, &mut drop).await;
         file.sync_all().await.unwrap();
         if let Ok(taken) = &result {
@@ -425,43 +354,11 @@ mod tests {
         };
         let (one, other) = (named("1"), named("2"));
         assert_ne!(one, other);
-        for name in [
-            format!(".{one}.4194304-0.age.partial"),
-            format!("{one}-0123456789ab.age"),
-        ] {
-            std::fs::write(folder.path().join(name), "").unwrap();
-        }
+        std::fs::write(folder.path().join(format!("{one}-0123456789ab.age")), "").unwrap();
         assert_eq!(
             stem(&"cp-1.example.org".parse().unwrap()),
             "cp-1.example.org"
         );
-    }
-
-    #[test]
-    fn what_did_not_become_a_backup_goes() {
-        let dir = tempfile::tempdir().unwrap();
-        let left = || {
-            let entries = std::fs::read_dir(dir.path()).unwrap();
-            let names = entries.map(|one| one.unwrap().file_name().into_string().unwrap());
-            names.collect::<BTreeSet<String>>()
-        };
-        let node: NodeName = "cp-1".parse().unwrap();
-        let old = std::time::SystemTime::now() - 2 * STALL_MAX;
-        let write = |name: &str| {
-            let file = std::fs::File::create(dir.path().join(name)).unwrap();
-            file.set_modified(old).unwrap();
-        };
-        let kept = ["cp-1-0123456789ab.age", ".cp-10.7-0.age.partial"];
-        let stale = [".cp-1.age.partial", ".cp-1.7-0.age.partial"];
-        for name in stale.iter().chain(&kept) {
-            write(name);
-        }
-        let one = Partial::new(dir.path(), &node).unwrap();
-        one.file.set_modified(old).unwrap();
-        let two = Partial::new(dir.path(), &node).unwrap();
-        assert_eq!(left().len(), 4, "{:?}", left());
-        drop((one, two));
-        assert_eq!(left(), kept.map(str::to_owned).into());
     }
 
     #[tokio::test]

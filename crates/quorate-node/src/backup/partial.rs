@@ -3,7 +3,6 @@
 use std::{
     fs::File,
     io::{BufWriter, Write},
-    path::PathBuf,
 };
 
 use quorate_backup::store::{Record, Store};
@@ -14,51 +13,43 @@ use crate::{
     error::ActionError,
 };
 
-/// It is removed unless [`Partial::add`] succeeds. Only the backup service writes one, so its name is fixed.
+/// It is removed unless [`Partial::add`] succeeds.
 pub(super) struct Partial<'a> {
     store: &'a Store,
-    path: PathBuf,
-    file: BufWriter<File>,
+    buffer: BufWriter<File>,
+    archive: quorate_backup::Partial,
 }
 
 impl<'a> Partial<'a> {
     /// Fails if the disk has no room for `bytes`.
     pub(super) fn create(store: &'a Store, bytes: u64) -> Result<Self, ActionError> {
+        let failed = || FileError::new("write to", &store.folder);
         durable::private_folder(&store.folder)?;
-        let path = store.folder.join(".partial");
-        durable::write(&path, &[], 0o600)?;
-        let file = File::create(&path).map_err(FileError::new("write to", &store.folder))?;
-        let partial = Self {
-            store,
-            path,
-            file: BufWriter::new(file),
-        };
+        let archive = quorate_backup::Partial::create(&store.folder).map_err(failed())?;
         has_room_for(&store.folder, bytes)?;
-        Ok(partial)
+        Ok(Self {
+            store,
+            buffer: BufWriter::new(archive.file().try_clone().map_err(failed())?),
+            archive,
+        })
     }
 
     /// A writer that leaves the disk's reserve free.
     pub(super) fn writer(&mut self) -> impl Write {
-        Reserving::new(&mut self.file, &self.store.folder)
+        Reserving::new(&mut self.buffer, &self.store.folder)
     }
 
     /// Syncs the file, reads it again, and adds it to the store if it matches the record.
     pub(super) fn add(mut self, record: &Record) -> Result<(), FileError> {
         let failed = |doing| FileError::new(doing, &self.store.folder);
-        let flushed = self.file.flush();
+        let flushed = self.buffer.flush();
         flushed
-            .and_then(|()| self.file.get_ref().sync_all())
+            .and_then(|()| self.archive.file().sync_all())
             .map_err(failed("write to"))?;
-        if !record.matches(&self.path).map_err(failed("read"))? {
-            return Err(FileError::senseless(&self.path, "its checksum is wrong"));
+        let path = self.archive.path();
+        if !record.matches(path).map_err(failed("read"))? {
+            return Err(FileError::senseless(path, "its checksum is wrong"));
         }
-        let added = self.store.add(&self.path, record);
-        added.map_err(failed("write to"))
-    }
-}
-
-impl Drop for Partial<'_> {
-    fn drop(&mut self) {
-        let _or_the_next_backup_overwrites_it = durable::remove(&self.path);
+        self.store.add(path, record).map_err(failed("write to"))
     }
 }
