@@ -427,14 +427,9 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut tells = Instant::now() + pace::NEWS_AFTER;
         loop {
-            let seen = match self.status(step) {
-                Status::Reached(evidence) => return Ok(evidence),
-                Status::Differs(differences) => differences
-                    .iter()
-                    .map(|difference| difference.0.as_str())
-                    .collect::<Vec<_>>()
-                    .join("; "),
-                Status::Unknown(missing) => missing.to_string(),
+            let seen = match self.status(step).evidence() {
+                Ok(evidence) => return Ok(evidence),
+                Err(seen) => seen,
             };
             if Instant::now() >= deadline {
                 let within = step.ensure.limit().min(pace::SHOWS_WITHIN);

@@ -5,9 +5,7 @@
 use std::time::Duration;
 
 use quorate_base::escape;
-use quorate_plan::{
-    Evidence, InfraState, Refusal, Status, Step, permit_infra, refusal::RefusalCode,
-};
+use quorate_plan::{Evidence, InfraState, Refusal, Step, permit_infra, refusal::RefusalCode};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -81,14 +79,9 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         let began = deadline - step.ensure.limit();
         let mut told: Option<(String, Instant)> = None;
         loop {
-            let seen = match self.status(step) {
-                Status::Reached(evidence) => return Ok(evidence),
-                Status::Differs(differences) => differences
-                    .iter()
-                    .map(|difference| difference.0.as_str())
-                    .collect::<Vec<_>>()
-                    .join("; "),
-                Status::Unknown(missing) => missing.to_string(),
+            let seen = match self.status(step).evidence() {
+                Ok(evidence) => return Ok(evidence),
+                Err(seen) => seen,
             };
             if Instant::now() >= deadline {
                 return Err(self.overdue(step, what, began));

@@ -38,6 +38,23 @@ pub enum Status {
     Unknown(Missing),
 }
 
+impl Status {
+    /// The evidence that the end state is reached.
+    ///
+    /// # Errors
+    /// One line about what differs or is unknown.
+    pub fn evidence(self) -> Result<Evidence, String> {
+        match self {
+            Self::Reached(evidence) => Ok(evidence),
+            Self::Differs(differences) => {
+                let texts: Vec<String> = differences.into_iter().map(|one| one.0).collect();
+                Err(texts.join("; "))
+            }
+            Self::Unknown(missing) => Err(missing.to_string()),
+        }
+    }
+}
+
 /// Collects the differences from an end state.
 #[derive(Debug, Default)]
 pub(crate) struct Differences(pub(super) Vec<Difference>);
