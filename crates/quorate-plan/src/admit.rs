@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Observation,
     change::{Change, Permit},
+    claim::Fence,
     guard::{permit, promotable, resettable, restartable, serves, volume_of_nobody},
-    intent::{Acceptance, Fence},
+    intent::Acceptance,
     observation::{Fencing, Receipt},
     refusal::Refusal,
     state::Needed,

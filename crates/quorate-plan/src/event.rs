@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     change::Change,
-    intent::{Fence, Intent, Operator},
+    claim::{Fence, Operator},
+    intent::Intent,
     next::Decision,
     observation::Observation,
     plan::Plan,

@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ClusterName, NodeName,
-    intent::{Claim, Fence},
+    claim::{Claim, Fence},
     restore::RestoreRecord,
     schedule::ScheduledBackups,
     seen::{Missing, Seen},

@@ -15,9 +15,9 @@ pub use crate::refusal_code::RefusalCode;
 use crate::{
     Acceptance, MemberId, NodeName,
     bypass::Bypass,
+    claim::Fence,
     dry_run::ManifestDifference,
     health::Accounts,
-    intent::Fence,
     observation::{ConnectedClient, Stored},
     seen::Missing,
     step::PlanChange,

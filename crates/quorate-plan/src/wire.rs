@@ -12,7 +12,7 @@ use crate::{
     admit::{Recipient, Request, Sealed},
     backup::BackupSummary,
     certificates::{Question, Reply},
-    intent::{Claim, Fence},
+    claim::{Claim, Fence},
     observation::{Fencing, HostReport, Look},
     refusal::Refusal,
     spec::Proxy,
