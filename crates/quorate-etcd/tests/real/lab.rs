@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use quorate_etcd::{Alarm, Client, EtcdError, Member, Timeouts, Tls};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
@@ -277,9 +278,21 @@ impl Lab {
         .await;
     }
 
-    pub fn signal(&self, n: u8, signal: Signal) {
-        let pid = self.processes[&n].id();
-        kill(Pid::from_raw(i32::try_from(pid).expect("a pid")), signal).expect("our own child");
+    fn pid(&self, n: u8) -> Pid {
+        Pid::from_raw(i32::try_from(self.processes[&n].id()).expect("a pid"))
+    }
+
+    /// Stops member `n`, and waits until all its threads have stopped. On a busy machine they still respond after the signal was sent.
+    pub fn freeze(&self, n: u8) {
+        let pid = self.pid(n);
+        kill(pid, Signal::SIGSTOP).expect("our own child");
+        let status = waitpid(pid, Some(WaitPidFlag::WUNTRACED));
+        assert_eq!(status, Ok(WaitStatus::Stopped(pid, Signal::SIGSTOP)));
+    }
+
+    /// Lets a frozen member continue.
+    pub fn thaw(&self, n: u8) {
+        kill(self.pid(n), Signal::SIGCONT).expect("our own child");
     }
 
     /// Kills member `n`.

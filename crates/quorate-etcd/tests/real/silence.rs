@@ -5,7 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use nix::sys::signal::Signal;
 use quorate_etcd::{Client, ConnectError, EtcdError, Hello, Timeouts, answers};
 
 use crate::lab::{Authority, Lab, SOON, eventually};
@@ -107,7 +106,7 @@ async fn a_stopped_member_is_a_deadline() {
     lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     m1.status(SOON).await.unwrap();
-    lab.signal(1, Signal::SIGSTOP);
+    lab.freeze(1);
     let started = Instant::now();
     let err = m1
         .put(b"a", b"1", Duration::from_millis(700))
@@ -144,7 +143,7 @@ async fn a_stopped_member_is_a_deadline() {
         "{err:?}"
     );
     assert!(!err.may_have_applied());
-    lab.signal(1, Signal::SIGCONT);
+    lab.thaw(1);
     m1.put(b"c", b"1", SOON).await.unwrap();
     eprintln!(
         "the write that timed out was applied: {}",
@@ -210,14 +209,12 @@ async fn hellos_are_answered_without_a_certificate() {
         let address = SocketAddr::new(lab.ip(1).into(), port);
         for hello in [Hello::Small, Hello::Full] {
             for _ in 0..10 {
-                let began = Instant::now();
                 assert!(answers(address, hello, SOON).await, "{hello:?} at {port}");
-                eprintln!("{hello:?} {port} {:?}", began.elapsed());
             }
         }
     }
-    lab.signal(1, Signal::SIGSTOP);
+    lab.freeze(1);
     let address = SocketAddr::new(lab.ip(1).into(), 2379);
     assert!(!answers(address, Hello::Small, Duration::from_millis(300)).await);
-    lab.signal(1, Signal::SIGCONT);
+    lab.thaw(1);
 }

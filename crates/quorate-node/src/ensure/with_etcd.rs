@@ -238,9 +238,9 @@ async fn peers_are_missed_within_seconds() {
     };
     peers(&[two, three], 5, "both are there").await;
     // etcd keeps the stream open: nothing reports that the other end does not respond.
-    lab.signal(3, nix::sys::signal::Signal::SIGSTOP);
+    lab.freeze(3);
     peers(&[two], 10, "the one that is silent is missed").await;
-    lab.signal(3, nix::sys::signal::Signal::SIGCONT);
+    lab.thaw(3);
     peers(&[two, three], 10, "it is back").await;
     lab.kill(3);
     peers(&[two], 10, "the one that ended is missed").await;
