@@ -151,7 +151,7 @@ fn count(text: &str) -> (usize, usize, usize) {
 /// Maximum number of lines that are repeated of a failed test's output.
 const SAID_LINES: usize = 12;
 
-/// The failed tests in the output of cargo's test runner, each with the beginning of its own output.
+/// The failed tests in the output of cargo's test runner, each with its output from the panic on, or else from the beginning.
 fn failures(text: &str) -> Vec<String> {
     let mut failures = Vec::new();
     let mut lines = text.lines().peekable();
@@ -171,12 +171,15 @@ fn failures(text: &str) -> Vec<String> {
         while let Some(line) =
             lines.next_if(|line| !line.starts_with("---- ") && *line != "failures:")
         {
-            if !line.trim().is_empty() && said.len() < SAID_LINES {
+            if !line.trim().is_empty() {
                 said.push(line);
             }
         }
         // With `--show-output`, successful tests have such a section, too.
         if text.contains(&format!("test {name} ... FAILED")) {
+            let panic = said.iter().position(|line| line.contains("panicked at"));
+            said.drain(..panic.unwrap_or(0));
+            said.truncate(SAID_LINES);
             said.insert(0, name);
             failures.push(said.join("\n"));
         }
@@ -200,6 +203,18 @@ mod tests {
                 "badly\nthread 'badly' panicked at a.rs:1:1:\nno",
                 "thread 'main' (7) panicked at b.rs:1:1:\nneither"
             ]
+        );
+    }
+
+    #[test]
+    fn earlier_output_does_not_hide_the_panic() {
+        let earlier = "progress\n".repeat(SAID_LINES);
+        let text = format!(
+            "test late ... FAILED\n---- late stdout ----\n{earlier}thread 'late' panicked at a.rs:1:1:\nno\n"
+        );
+        assert_eq!(
+            failures(&text),
+            ["late\nthread 'late' panicked at a.rs:1:1:\nno"]
         );
     }
 
