@@ -12,10 +12,10 @@ use quorate_plan::{
     observation::{Certificate, Pki},
     secrets,
 };
+use rustls_pki_types::CertificateDer;
 use serde::Deserialize;
 use x509_parser::{
     extensions::{GeneralName, ParsedExtension},
-    pem::Pem,
     prelude::X509Certificate,
 };
 
@@ -99,11 +99,14 @@ pub(crate) fn authority_digest(paths: &Paths) -> Result<Option<String>, FileErro
     for name in PUBLIC {
         let path = paths.pki(name);
         let bytes = durable::read(&path)?.unwrap_or_default();
-        let pem = pem(&path, &bytes)?;
+        // The first block of any kind: `sa.pub` has several usual ones, and hosts have stored this digest.
+        let (_, block) = x509_parser::pem::parse_x509_pem(&bytes)
+            .map_err(|err| FileError::senseless(&path, err.to_string()))?;
+        let der = block.contents;
         digest.update(name);
         digest.update([0]);
-        digest.update((pem.contents.len() as u64).to_be_bytes());
-        digest.update(&pem.contents);
+        digest.update((der.len() as u64).to_be_bytes());
+        digest.update(&der);
     }
     Ok(Some(hex(&digest.finalize())))
 }
@@ -113,13 +116,13 @@ pub(crate) fn certificate_digest(path: &Path) -> Result<Option<String>, FileErro
     let Some(bytes) = durable::read(path)? else {
         return Ok(None);
     };
-    Ok(Some(hex(&Sha256::digest(&pem(path, &bytes)?.contents))))
+    Ok(Some(hex(&Sha256::digest(first(path, &bytes)?))))
 }
 
 /// The hash of a CA's public key, by which kubeadm identifies the CA.
 pub(crate) fn public_key_hash(path: &Path, bytes: &[u8]) -> Result<String, FileError> {
-    let pem = pem(path, bytes)?;
-    let certificate = x509(path, &pem)?;
+    let der = first(path, bytes)?;
+    let certificate = x509(path, &der)?;
     Ok(format!(
         "sha256:{}",
         hex(&Sha256::digest(certificate.public_key().raw))
@@ -135,8 +138,8 @@ pub(crate) fn read_certificate(path: &Path) -> Result<Option<Certificate>, FileE
 
 /// Like [`read_certificate`], for PEM in memory.
 pub(crate) fn parse_certificate(path: &Path, bytes: &[u8]) -> Result<Certificate, FileError> {
-    let pem = pem(path, bytes)?;
-    let certificate = x509(path, &pem)?;
+    let der = first(path, bytes)?;
+    let certificate = x509(path, &der)?;
     let mut sans = BTreeSet::new();
     let names = certificate
         .subject_alternative_name()
@@ -158,9 +161,8 @@ pub(crate) fn parse_certificate(path: &Path, bytes: &[u8]) -> Result<Certificate
         }
     }
     let mut digest = Sha256::new();
-    let blocks = Pem::iter_from_buffer(bytes).map_while(Result::ok);
-    for block in blocks.filter(|block| block.label == "CERTIFICATE") {
-        digest.update(&block.contents);
+    for der in quorate_tls::certificates(bytes).map_while(|der| der) {
+        digest.update(der);
     }
     Ok(Certificate {
         digest: Some(hex(&digest.finalize())),
@@ -174,8 +176,8 @@ pub(crate) fn issued_by(
     leaf: (&Path, &[u8]),
     authority: (&Path, &[u8]),
 ) -> Result<bool, FileError> {
-    let (leaf_pem, ca_pem) = (pem(leaf.0, leaf.1)?, pem(authority.0, authority.1)?);
-    let (leaf, ca) = (x509(leaf.0, &leaf_pem)?, x509(authority.0, &ca_pem)?);
+    let (leaf_der, ca_der) = (first(leaf.0, leaf.1)?, first(authority.0, authority.1)?);
+    let (leaf, ca) = (x509(leaf.0, &leaf_der)?, x509(authority.0, &ca_der)?);
     let issuer =
         leaf.extensions()
             .iter()
@@ -208,16 +210,17 @@ pub(crate) fn kubeconfig_certificate(
     }
 }
 
-/// The first PEM block. A file may contain a certificate followed by its key, as the kubelet's rotated files do.
-fn pem(path: &Path, bytes: &[u8]) -> Result<Pem, FileError> {
-    let (_, pem) = x509_parser::pem::parse_x509_pem(bytes)
-        .map_err(|err| FileError::senseless(path, err.to_string()))?;
-    Ok(pem)
+/// The first certificate in a text. The file may also contain its key, as the kubelet's rotated files do.
+fn first(path: &Path, pem: &[u8]) -> Result<CertificateDer<'static>, FileError> {
+    let first = quorate_tls::certificates(pem).next().flatten();
+    first.ok_or_else(|| FileError::senseless(path, "it holds no certificate in PEM form"))
 }
 
-fn x509<'a>(path: &Path, pem: &'a Pem) -> Result<X509Certificate<'a>, FileError> {
-    pem.parse_x509()
-        .map_err(|err| FileError::senseless(path, err.to_string()))
+fn x509<'a>(path: &Path, der: &'a [u8]) -> Result<X509Certificate<'a>, FileError> {
+    let parsed = x509_parser::parse_x509_certificate(der);
+    Ok(parsed
+        .map_err(|err| FileError::senseless(path, err.to_string()))?
+        .1)
 }
 
 pub(super) fn kubeconfigs(paths: &Paths) -> Result<BTreeMap<String, String>, FileError> {
@@ -374,6 +377,21 @@ mod tests {
         assert_ne!(digest, other, "another key is another authority");
         machine.write("/etc/kubernetes/pki/ca.crt", "not PEM");
         assert!(look(&machine.paths).is_err());
+    }
+
+    #[test]
+    fn a_key_may_come_before_or_after_its_certificate() {
+        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let alone = certificate(&["cp-1"]);
+        let read = |text: &str| parse_certificate(Path::new("x.pem"), text.as_bytes());
+        for text in [
+            format!("{alone}{key}"),
+            format!("{key}{alone}"),
+            format!("subject=CN = cp-1\n{alone}").replace('\n', "\r\n"),
+        ] {
+            assert_eq!(read(&text).unwrap(), read(&alone).unwrap());
+        }
+        assert!(read(&key).is_err());
     }
 
     #[test]
