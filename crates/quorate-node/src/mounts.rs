@@ -4,11 +4,11 @@ use std::{
     collections::BTreeSet,
     ffi::OsString,
     fs,
-    os::unix::ffi::{OsStrExt as _, OsStringExt as _},
+    os::unix::ffi::OsStringExt as _,
     path::{Path, PathBuf},
 };
 
-use crate::{durable::FileError, shown};
+use crate::{durable::FileError, paths::Paths, process::Process, shown};
 
 /// One mount.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,26 +104,17 @@ impl Uses {
     pub(crate) fn read() -> Self {
         let own = fs::read_link("/proc/thread-self/ns/mnt").ok();
         let mut found = Vec::new();
-        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            let number = entry.file_name();
-            if !number.as_bytes().iter().all(u8::is_ascii_digit) {
+        for process in Process::all(&Paths::host()).unwrap_or_default() {
+            if fs::read_link(process.entry("ns/mnt")).ok() != own {
                 continue;
             }
-            let process = entry.path();
-            if fs::read_link(process.join("ns/mnt")).ok() != own {
+            let name = process.name();
+            if name == "kubelet" {
                 continue;
             }
-            let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-            if name.trim_end() == "kubelet" {
-                continue;
-            }
-            let program = shown::line(&format!("{} ({})", name.trim_end(), number.display()));
-            let open = fs::read_dir(process.join("fd"));
-            let open = open.into_iter().flatten().flatten();
-            let links = open
-                .map(|one| one.path())
-                .chain(["cwd", "root", "exe"].map(|link| process.join(link)));
-            let places = links.filter_map(|link| fs::read_link(link).ok());
+            let program = shown::line(&format!("{name} ({})", process.id));
+            let links = ["cwd", "root", "exe"].map(|link| fs::read_link(process.entry(link)));
+            let places = process.open_files().chain(links.into_iter().flatten());
             found.extend(places.map(|place| (program.clone(), place)));
         }
         Self(found)

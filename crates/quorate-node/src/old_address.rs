@@ -69,7 +69,7 @@ struct Kernel {
 
 /// Reads the table. `None`: the kernel does not have it.
 async fn loaded(tools: &Tools) -> Result<Option<Kernel>, ActionError> {
-    if !packets::has_table(tools, "ip", TABLE).await? {
+    if !packets::has_table(TABLE)? {
         return Ok(None);
     }
     let list = Command::new("nft", TOOL_WITHIN).args(["-j", "list", "table", "ip", TABLE]);
@@ -229,10 +229,6 @@ mod tests {
         }
     }
 
-    fn is_loaded(json: &str) -> bool {
-        packets::lists_table(json, "ip", TABLE)
-    }
-
     /// The kernel itself checks the rules, in a separate network namespace.
     #[test]
     fn nft_takes_the_rules_and_tells_who_is_remembered_and_since_when() {
@@ -243,7 +239,7 @@ mod tests {
             let script = format!(
                 "nft -f {0} && nft add element ip {TABLE} callers '{{ 10.9.9.8 }}' && nft -f {0} && \
                  nft add element ip {TABLE} callers '{{ 10.9.9.9, 10.9.9.10 }}' && \
-                 nft -j list tables && nft -j list table ip {TABLE} && nft delete table ip {TABLE} && nft -j list tables",
+                 nft -j list table ip {TABLE}",
                 file.display()
             );
             let out = std::process::Command::new("unshare")
@@ -256,9 +252,7 @@ mod tests {
                 "{said}{}",
                 String::from_utf8_lossy(&out.stderr)
             );
-            let mut lines = said.lines();
-            assert!(is_loaded(lines.next().unwrap()), "{said}");
-            let kernel = kernel(lines.next().unwrap()).unwrap();
+            let kernel = kernel(&said).unwrap();
             // After the table is loaded again, earlier addresses are gone, and the time starts again.
             let expected: BTreeSet<IpAddr> = ["10.9.9.9", "10.9.9.10"]
                 .map(|one| one.parse().unwrap())
@@ -268,7 +262,6 @@ mod tests {
                 (expected, refuse)
             );
             assert!(kernel.over < Duration::from_mins(1), "{said}");
-            assert!(!is_loaded(lines.next().unwrap()), "{said}");
         }
     }
 
@@ -305,6 +298,5 @@ mod tests {
         assert_eq!(kernel("{"), None);
         let other = r#"{"nftables":[{"table":{"name":"other","family":"ip"}}]}"#;
         assert_eq!(kernel(other), None);
-        assert!(!is_loaded(other));
     }
 }

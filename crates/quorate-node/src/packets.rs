@@ -1,14 +1,19 @@
 //! Removes the packet rules of Kubernetes from the kernel: those of kube-proxy, the pod network and the kubelet. They are identified by their names.
 //! All other rules stay. Start at [`clear`]. The functions for tables also serve Quorate's own rules.
 
+use std::{io, path::Path};
+
+use nix::errno::Errno;
 use serde_json::Value;
 
 use crate::{
     command::TOOL_WITHIN,
     command::installed,
     command::{Command, CommandError, Tools},
+    durable::FileError,
     error::ActionError,
     kubeadm::Private,
+    netlink,
     paths::Paths,
 };
 
@@ -60,27 +65,31 @@ async fn clear_chains_of_images(paths: &Paths, tools: &Tools) -> Result<(), Acti
     Ok(())
 }
 
-/// Whether the kernel has a table with that family and name.
+/// Whether the kernel has a table of the family `ip` with that name. Every observation asks, and `nft` is slow to start.
 ///
 /// # Errors
-/// If `nft` fails.
-pub(crate) async fn has_table(
-    tools: &Tools,
-    family: &str,
-    name: &str,
-) -> Result<bool, CommandError> {
-    let list = Command::new("nft", TOOL_WITHIN).args(["-j", "list", "tables"]);
-    Ok(lists_table(&tools.run(list).await?.text()?, family, name))
-}
-
-/// Whether the output of `nft -j list tables` contains a table.
-pub(crate) fn lists_table(json: &str, family: &str, name: &str) -> bool {
-    let value: Value = serde_json::from_str(json).unwrap_or_default();
-    let tables = value["nftables"].as_array();
-    tables.is_some_and(|all| {
-        all.iter()
-            .any(|one| one["table"]["name"] == name && one["table"]["family"] == family)
-    })
+/// If the kernel does not list its tables.
+pub(crate) fn has_table(name: &str) -> Result<bool, FileError> {
+    /// `NFT_MSG_GETTABLE` of the nftables subsystem.
+    const GET_TABLES: u16 = 0xa01;
+    const NAME: u16 = 1;
+    /// kube-proxy may change its rules during a listing, which makes it invalid.
+    const ATTEMPTS: usize = 10;
+    let is_it = |table: &[u8]| {
+        let found = netlink::attribute(table, NAME)?.strip_suffix(b"\0")?;
+        (found == name.as_bytes()).then_some(())
+    };
+    let mut listings = (0..ATTEMPTS).map(|_| netlink::dump_netfilter(GET_TABLES, is_it));
+    let listing = listings.find(|listing| *listing != Err(Errno::EAGAIN));
+    let found = listing
+        .unwrap_or(Err(Errno::EAGAIN))
+        .map_err(io::Error::from);
+    Ok(!found
+        .map_err(FileError::new(
+            "look for the nftables table",
+            Path::new(name),
+        ))?
+        .is_empty())
 }
 
 async fn clear_chains(paths: &Paths, tools: &Tools, program: &str) -> Result<(), ActionError> {
@@ -224,6 +233,26 @@ pub(crate) fn unit(description: &str, rules: &str, table: &str) -> String {
 mod tests {
     use super::*;
     use crate::testing;
+
+    #[test]
+    fn the_kernel_lists_the_tables_that_nft_made() {
+        if !nix::unistd::geteuid().is_root() {
+            return eprintln!("SKIPPED: only root can give a thread its own network namespace");
+        }
+        let in_a_namespace = || {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+            let has_after = |commands: &str| {
+                let nft = std::process::Command::new("nft").arg(commands).status();
+                assert!(nft.unwrap().success(), "{commands}");
+                has_table("ours").unwrap()
+            };
+            assert!(!has_table("ours").unwrap());
+            assert!(!has_after("add table ip6 ours; add table ip ours-too"));
+            assert!(has_after("add table ip ours"));
+            assert!(!has_after("delete table ip ours"));
+        };
+        std::thread::spawn(in_a_namespace).join().unwrap();
+    }
 
     /// The kernel itself executes the commands, in a separate network namespace.
     #[test]

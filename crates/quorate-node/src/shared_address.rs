@@ -8,18 +8,17 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use quorate_plan::{
-    Missing, NodeName, Seen,
+    NodeName, Seen,
     observation::{Share, Sharing, Unit},
     ports::BALANCER_ON_CONTROL_PLANE,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::{Tools, installed},
+    command::installed,
     durable::{self, FileError},
     interfaces, packets,
     paths::Paths,
-    shown,
 };
 
 pub(crate) const TABLE: &str = "quorate-shared-address";
@@ -47,35 +46,19 @@ pub(crate) struct Note {
 }
 
 /// The state of the shared address on this host.
-pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Seen<Sharing> {
-    let unknown = |error: &(dyn std::error::Error + 'static)| {
-        const WHAT: &str = "this host's configuration of the shared address";
-        Seen::Unknown(Missing::no_answer(WHAT, shown::line(&shown::chain(error))))
-    };
+pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
     let keepalived = installed(paths, "keepalived");
-    let note = match durable::read_json::<Note>(&paths.state(NOTE)) {
-        Ok(Some(note)) => note,
-        Ok(None) => {
-            return Seen::now(Sharing {
-                keepalived,
-                share: None,
-            });
-        }
-        Err(error) => return unknown(&error),
+    let Some(note) = durable::read_json::<Note>(&paths.state(NOTE))? else {
+        return Ok(Sharing {
+            keepalived,
+            share: None,
+        });
     };
-    let redirects = match packets::has_table(tools, "ip", TABLE).await {
-        Ok(redirects) => redirects,
-        Err(error) => return unknown(&error),
-    };
-    let intact = match intact(paths, &note) {
-        Ok(intact) => intact,
-        Err(error) => return unknown(&error),
-    };
-    Seen::now(Sharing {
+    Ok(Sharing {
         keepalived,
         share: Some(Share {
-            intact,
-            redirects,
+            intact: intact(paths, &note)?,
+            redirects: packets::has_table(TABLE)?,
             active: false,
             holds: interfaces::addresses().contains(&note.address),
             address: note.address,
@@ -84,6 +67,9 @@ pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Seen<Sharing> {
         }),
     })
 }
+
+/// The name of this fact in messages about missing facts.
+pub(crate) const WHAT: &str = "this host's configuration of the shared address";
 
 /// Adds the state of keepalived's unit from systemd.
 pub(crate) fn with_unit(

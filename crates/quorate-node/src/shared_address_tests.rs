@@ -25,8 +25,8 @@ fn nft_takes_the_rules_twice_and_beside_those_of_an_old_address() {
     let file = folder.path().join("rules");
     fs::write(&file, rules(&note(&[]))).unwrap();
     let script = format!(
-        "nft add table ip quorate-old-address && nft -f {0} && nft -f {0} && nft -j list tables && \
-         nft list table ip {TABLE} && nft delete table ip {TABLE} && nft -j list tables",
+        "nft add table ip quorate-old-address && nft -f {0} && nft -f {0} && \
+         nft list table ip {TABLE} && nft delete table ip {TABLE} && nft list table ip quorate-old-address",
         file.display()
     );
     let out = std::process::Command::new("unshare")
@@ -39,11 +39,6 @@ fn nft_takes_the_rules_twice_and_beside_those_of_an_old_address() {
         "{said}{}",
         String::from_utf8_lossy(&out.stderr)
     );
-    let lines: Vec<&str> = said.lines().collect();
-    let (first, last) = (lines[0], lines[lines.len() - 1]);
-    assert!(packets::lists_table(first, "ip", TABLE), "{first}");
-    assert!(!packets::lists_table(last, "ip", TABLE), "{last}");
-    assert!(packets::lists_table(last, "ip", "quorate-old-address"));
     let rule = "ip daddr 10.0.0.9 fib daddr type local tcp dport 6443 redirect to :7443";
     assert_eq!(said.matches(rule).count(), 2, "{said}");
 }
@@ -93,12 +88,10 @@ fn the_check_asks_for_a_connection_that_is_kept() {
     assert!(!run(port), "nobody listens");
 }
 
-#[tokio::test]
-async fn what_was_written_is_known_to_be_changed() {
+#[test]
+fn what_was_written_is_known_to_be_changed() {
     let machine = testing::machine();
-    let tools = Tools::default();
-    let nothing = look(&machine.paths, &tools).await;
-    assert_eq!(nothing.get().unwrap().share, None);
+    assert_eq!(look(&machine.paths).unwrap().share, None);
     assert!(!has_part(&machine.paths));
     let note = note(&[("cp-1", 11)]);
     for (path, text, mode) in files(&machine.paths, &note) {
@@ -108,7 +101,7 @@ async fn what_was_written_is_known_to_be_changed() {
     machine.write(CONFIG, "vrrp_instance mine {}\n");
     assert!(!intact(&machine.paths, &note).unwrap());
     machine.write("/var/lib/quorate/shared-address.json", "{");
-    assert!(look(&machine.paths, &tools).await.get().is_err());
+    assert!(look(&machine.paths).is_err());
     assert!(has_part(&machine.paths));
 }
 
@@ -135,7 +128,7 @@ fn keepalived_runs_by_its_units_account() {
         state: "active/running".into(),
     };
     let units = Seen::now([("quorate-keepalived".to_owned(), unit)].into());
-    let unknown = Seen::Unknown(Missing::not_looked("units"));
+    let unknown = Seen::Unknown(quorate_plan::Missing::not_looked("units"));
     let with = |share, units: &_| with_unit(sharing(share), units);
     let seen = with(Some(share.clone()), &units);
     assert!(seen.get().unwrap().share.as_ref().unwrap().active);

@@ -4,10 +4,10 @@ use std::{
     fs::{self, OpenOptions},
     io,
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
-use crate::{beneath, durable::FileError, facts, paths::Paths};
+use crate::{beneath, durable::FileError, paths::Paths, process::Process};
 
 /// Copies those of these programs that the container has into a folder. `false`: no etcd runs on this database.
 pub(super) fn copy_programs(
@@ -21,7 +21,7 @@ pub(super) fn copy_programs(
     };
     for name in names {
         let (from, to) = (Path::new("/usr/local/bin").join(name), folder.join(name));
-        let mut program = match beneath::open(&process.join("root"), &from) {
+        let mut program = match beneath::open(&process.entry("root"), &from) {
             Err(err) if err.kind() == io::ErrorKind::NotFound => continue,
             opened => opened.map_err(FileError::new("read in etcd's container", &from))?,
         };
@@ -35,19 +35,16 @@ pub(super) fn copy_programs(
 }
 
 /// The etcd process that has this database open. Its name alone is no proof: any pod can use it, and the programs will run as root.
-fn member(paths: &Paths, database: &Path) -> Result<Option<PathBuf>, FileError> {
+fn member(paths: &Paths, database: &Path) -> Result<Option<Process>, FileError> {
     let identity = |path: &Path| fs::metadata(path).map(|about| (about.dev(), about.ino()));
     let wanted = identity(database).map_err(FileError::new("look at", database))?;
-    let is_member = |process: &PathBuf| {
-        let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-        let mut open = fs::read_dir(process.join("fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        name.trim_end() == "etcd"
-            && open.any(|file| identity(&file.path()).is_ok_and(|found| found == wanted))
+    let has_database = |process: &Process| {
+        let open = fs::read_dir(process.entry("fd")).into_iter().flatten();
+        open.flatten()
+            .any(|file| identity(&file.path()).is_ok_and(|found| found == wanted))
     };
-    Ok(facts::processes(paths)?.into_iter().find(is_member))
+    let mut all = Process::all(paths)?.into_iter();
+    Ok(all.find(|process| process.name() == "etcd" && has_database(process)))
 }
 
 #[cfg(test)]

@@ -39,7 +39,8 @@ const API_WITHIN: Duration = Duration::from_secs(12);
 pub(super) async fn look(
     paths: &Paths,
     manifests: &Seen<BTreeMap<String, Manifest>>,
-    converts: Option<&ConversionLook>,
+    own_etcd: Option<&quorate_etcd::Client>,
+    converts: bool,
 ) -> Seen<Option<ApiView>> {
     let address = match manifests.get() {
         Ok(manifests) if manifests.contains_key("kube-apiserver") => {
@@ -57,11 +58,11 @@ pub(super) async fn look(
     let within = API_WITHIN + 2 * overload::extra();
     let looked = timeout(within, async {
         tokio::select! {
-            view = view(paths, address, converts.is_some()) => match view {
+            view = view(paths, address, converts) => match view {
                 Ok(view) => Seen::now(Some(view)),
                 Err(err) => Seen::Unknown(no_answer("the API", &err)),
             },
-            () = behind_a_learner(paths) => {
+            () = behind_a_learner(own_etcd) => {
                 let why = "its etcd member is still a learner, which serves no apiserver";
                 Seen::Unknown(Missing::no_answer("the API", why))
             }
@@ -101,13 +102,13 @@ async fn ready(paths: &Paths) -> Result<Option<Client>, ActionError> {
 
 /// Returns if this host's etcd reports that it is a learner, and otherwise never. An API server gets no response from a learner until the member
 /// becomes a voter. Waiting for that would make all other facts outdated.
-async fn behind_a_learner(paths: &Paths) {
-    let learner = match clients::etcd(paths, clients::LOCAL_ETCD) {
-        Ok(client) => client
+async fn behind_a_learner(own_etcd: Option<&quorate_etcd::Client>) {
+    let learner = match own_etcd {
+        Some(client) => client
             .status(patience())
             .await
             .is_ok_and(|status| status.is_learner),
-        Err(_) => false,
+        None => false,
     };
     if !learner {
         std::future::pending::<()>().await;

@@ -5,15 +5,16 @@ use std::{
     fs::{self, File},
     io::Read as _,
     os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
+    path::Path,
     time::Duration,
 };
 
-use super::{connections::processes, pki, start_time::started};
+use super::pki;
 use crate::{
     beneath,
     durable::{self, FileError},
     paths::Paths,
+    process::Process,
 };
 
 /// Where kubeadm's DaemonSet mounts its ConfigMap. The kubelet re-creates this folder whenever the text changes.
@@ -28,25 +29,27 @@ type Began = BTreeMap<String, Option<BTreeSet<String>>>;
 /// If several processes have the same name but different servers, the result for that name is `None`.
 pub(super) fn look(paths: &Paths) -> Result<Began, FileError> {
     let mut found = Began::new();
-    let all = processes(paths)?;
+    let all = Process::all(paths)?;
     let own = own_proxies(paths, &all);
     for process in all {
-        let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-        let file = match name.trim_end() {
+        let name = process.name();
+        let file = match name.as_str() {
             "kubelet" => durable::open(&paths.kubernetes("kubelet.conf")),
             // The files in a pod are controlled by its owner, so they are opened with care.
             "kube-proxy" if own.is_empty() || own.contains(&process) => {
-                beneath::open(&process.join("root"), Path::new(PROXY_CONF))
+                beneath::open(&process.entry("root"), Path::new(PROXY_CONF))
             }
             _ => continue,
         };
         let Some((changed, servers)) = file.ok().and_then(read) else {
             continue;
         };
-        let before = started(paths, &process)?.is_some_and(|started| changed <= started);
+        let before = process
+            .started(paths)?
+            .is_some_and(|started| changed <= started);
         let servers = before.then_some(servers);
         found
-            .entry(name.trim_end().to_owned())
+            .entry(name)
             .and_modify(|other| {
                 if *other != servers {
                     *other = None;
@@ -59,7 +62,7 @@ pub(super) fn look(paths: &Paths) -> Result<Began, FileError> {
 
 /// The processes in pods of kubeadm's kube-proxy, because any program may have that name. The kubelet names the folder of a pod's logs after the pod,
 /// and the pod's control group after its ID. Empty: neither identifies a process.
-fn own_proxies(paths: &Paths, all: &[PathBuf]) -> BTreeSet<PathBuf> {
+fn own_proxies(paths: &Paths, all: &[Process]) -> BTreeSet<Process> {
     let logs = fs::read_dir(paths.at("/var/log/pods"));
     let pods = logs.into_iter().flatten().flatten().filter_map(|folder| {
         let name = folder.file_name().into_string().ok()?;
@@ -70,8 +73,8 @@ fn own_proxies(paths: &Paths, all: &[PathBuf]) -> BTreeSet<PathBuf> {
         Some([id.to_owned(), id.replace('-', "_")])
     });
     let ids: Vec<String> = pods.flatten().collect();
-    let is_own = |process: &&PathBuf| {
-        let group = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
+    let is_own = |process: &&Process| {
+        let group = fs::read_to_string(process.entry("cgroup")).unwrap_or_default();
         ids.iter().any(|id| group.contains(id.as_str()))
     };
     all.iter().filter(is_own).cloned().collect()
@@ -93,7 +96,7 @@ fn read(file: File) -> Option<(Duration, BTreeSet<String>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{facts::start_time::tests::process, testing};
+    use crate::{process::tests::process, testing};
 
     const CONF: &str = "clusters:\n- name: a\n  cluster:\n    server: https://api.demo.internal:6443\nusers: null\n";
 

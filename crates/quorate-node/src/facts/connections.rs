@@ -6,7 +6,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
@@ -17,6 +16,7 @@ use crate::{
     durable::{self, FileError},
     interfaces,
     paths::Paths,
+    process::Process,
     shown,
 };
 
@@ -76,11 +76,10 @@ fn sockets(
     let mut connections = Connections::new();
     let mut connected_clients = BTreeSet::new();
     let mut owned = BTreeSet::new();
-    let own = std::process::id().to_string();
-    for process in processes(paths)? {
-        let is_self = process.ends_with(&own);
-        let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-        let name = name.trim_end();
+    for process in Process::all(paths)? {
+        let is_self = process.id.unsigned_abs() == std::process::id();
+        let name = process.name();
+        let name = name.as_str();
         let told = TOLD.contains(&name);
         if told {
             connections.entry(name.to_owned()).or_default();
@@ -88,8 +87,8 @@ fn sockets(
         if !told && !any_watched {
             continue;
         }
-        for (inode, socket) in inodes(&process)
-            .into_iter()
+        for (inode, socket) in process
+            .sockets()
             .filter_map(|inode| Some((inode, established.get(&inode)?)))
         {
             if told && !socket.remote.ip().is_loopback() {
@@ -173,44 +172,10 @@ fn established(paths: &Paths) -> Result<BTreeMap<u64, Socket>, FileError> {
     Ok(found)
 }
 
-pub(crate) fn processes(paths: &Paths) -> Result<Vec<std::path::PathBuf>, FileError> {
-    let proc = paths.at("/proc");
-    let entries = match fs::read_dir(&proc) {
-        Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        result => result.map_err(FileError::new("read", &proc))?,
-    };
-    let is_number = |name: &std::ffi::OsStr| {
-        name.to_str()
-            .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_digit()))
-    };
-    Ok(entries
-        .flatten()
-        .filter(|entry| is_number(&entry.file_name()))
-        .map(|entry| entry.path())
-        .collect())
-}
-
-/// The inodes of a process's sockets. Empty if the process has ended in the meantime.
-fn inodes(process: &std::path::Path) -> BTreeSet<u64> {
-    let Ok(descriptors) = fs::read_dir(process.join("fd")) else {
-        return BTreeSet::new();
-    };
-    descriptors
-        .flatten()
-        .filter_map(|descriptor| fs::read_link(descriptor.path()).ok())
-        .filter_map(|target| {
-            let target = target.to_str()?;
-            target
-                .strip_prefix("socket:[")?
-                .strip_suffix(']')?
-                .parse()
-                .ok()
-        })
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::testing;
 

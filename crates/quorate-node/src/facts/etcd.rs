@@ -11,24 +11,29 @@ use quorate_plan::{
 use super::{metrics, no_answer, patience, session_cache::SessionCache};
 use crate::{clients, paths::Paths, shown};
 
-pub(super) async fn look(
+/// A client for this host's member. `None`: the host has no etcd manifest.
+pub(super) fn client(
     paths: &Paths,
+    manifests: &Seen<BTreeMap<String, Manifest>>,
+) -> Result<Option<Client>, Missing> {
+    if !manifests.get()?.contains_key("etcd") {
+        return Ok(None);
+    }
+    let client = clients::etcd(paths, clients::LOCAL_ETCD);
+    client.map(Some).map_err(|err| no_answer("etcd", &err))
+}
+
+pub(super) async fn look(
+    client: &Result<Option<Client>, Missing>,
     manifests: &Seen<BTreeMap<String, Manifest>>,
     session_cache: &SessionCache,
 ) -> Seen<Option<EtcdView>> {
-    let manifests = match manifests.get() {
-        Ok(manifests) if manifests.contains_key("etcd") => manifests,
-        Ok(_) => return Seen::now(None),
-        Err(missing) => return Seen::Unknown(missing),
+    let (client, manifests) = match (client.as_ref().map_err(Missing::clone), manifests.get()) {
+        (Ok(Some(client)), Ok(manifests)) => (client, manifests),
+        (Ok(None), _) => return Seen::now(None),
+        (Err(missing), _) | (_, Err(missing)) => return Seen::Unknown(missing),
     };
-    let client = match clients::etcd(paths, clients::LOCAL_ETCD) {
-        Ok(client) => client,
-        Err(err) => {
-            let why = shown::line(&shown::chain(&err));
-            return Seen::Unknown(Missing::no_answer("etcd", why));
-        }
-    };
-    match counted(&client, manifests, session_cache).await {
+    match counted(client, manifests, session_cache).await {
         Ok(view) => Seen::now(Some(view)),
         Err(err) => Seen::Unknown(no_answer("etcd", &err)),
     }

@@ -5,14 +5,13 @@
 use std::{
     io,
     net::{IpAddr, SocketAddr},
-    os::fd::AsRawFd,
 };
 
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket,
+use crate::{
+    durable,
+    netlink::{self, attribute},
+    paths::Paths,
 };
-
-use crate::{durable, paths::Paths};
 
 /// One connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +23,7 @@ pub(super) struct Flow {
 /// Established TCP connections over IPv4.
 pub(super) fn established(paths: &Paths) -> io::Result<Vec<Flow>> {
     if paths.is_host() {
-        match ask_kernel() {
+        match netlink::dump_netfilter(GET_CONNECTIONS, flow) {
             Ok(flows) => return Ok(flows),
             Err(err) if !paths.at(TABLE).exists() => return Err(err.into()),
             Err(_) => {}
@@ -52,70 +51,11 @@ fn line(text: &str) -> Option<Flow> {
     })
 }
 
-/// Lengths of a netlink header and of an `nfgenmsg`, in bytes.
-const HEADER: usize = 16;
-const GENERIC: usize = 4;
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
-/// Message types of the conntrack subsystem: get and new.
-const GET: u16 = 0x101;
-const NEW: u16 = 0x100;
-
-fn ask_kernel() -> nix::Result<Vec<Flow>> {
-    let socket = socket(
-        AddressFamily::Netlink,
-        SockType::Datagram,
-        SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkNetFilter,
-    )?;
-    send(socket.as_raw_fd(), &request(), MsgFlags::empty())?;
-    let mut flows = Vec::new();
-    let mut buffer = vec![0; 64 << 10];
-    loop {
-        let length = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
-        if !take_messages(&buffer[..length], &mut flows)? {
-            return Ok(flows);
-        }
-    }
-}
-
-fn request() -> Vec<u8> {
-    const LENGTH: u32 = 20;
-    const REQUEST_AND_DUMP: u16 = 0x301;
-    const INET: u8 = 2;
-    let mut out = Vec::with_capacity(LENGTH as usize);
-    out.extend_from_slice(&LENGTH.to_ne_bytes());
-    out.extend_from_slice(&GET.to_ne_bytes());
-    out.extend_from_slice(&REQUEST_AND_DUMP.to_ne_bytes());
-    out.extend_from_slice(&[0; 8]);
-    out.extend_from_slice(&[INET, 0, 0, 0]);
-    out
-}
-
-/// Reads the connections from one datagram. `false`: the dump is complete.
-fn take_messages(mut datagram: &[u8], flows: &mut Vec<Flow>) -> nix::Result<bool> {
-    while datagram.len() >= HEADER {
-        let length =
-            u32::from_ne_bytes([datagram[0], datagram[1], datagram[2], datagram[3]]) as usize;
-        if length < HEADER || length > datagram.len() {
-            return Err(nix::errno::Errno::EBADMSG);
-        }
-        match u16::from_ne_bytes([datagram[4], datagram[5]]) {
-            DONE => return Ok(false),
-            ERROR => return Err(nix::errno::Errno::EOPNOTSUPP),
-            NEW => flows.extend(datagram.get(HEADER + GENERIC..length).and_then(flow)),
-            _ => {}
-        }
-        // Messages are aligned to four bytes.
-        datagram = datagram
-            .get(length.next_multiple_of(4)..)
-            .unwrap_or_default();
-    }
-    Ok(true)
-}
+/// `IPCTNL_MSG_CT_GET` of the conntrack subsystem.
+const GET_CONNECTIONS: u16 = 0x101;
 
 /// Attribute numbers of `nfnetlink_conntrack.h`.
-mod attribute {
+mod numbers {
     pub(super) const ORIGINAL: u16 = 1;
     pub(super) const PROTOCOL_STATE: u16 = 4;
     pub(super) const IP: u16 = 1;
@@ -133,45 +73,29 @@ const TCP: u8 = 6;
 const ESTABLISHED: u8 = 3;
 
 fn flow(message: &[u8]) -> Option<Flow> {
-    use attribute::*;
-    let state = find(find(find(message, PROTOCOL_STATE)?, OF_TCP)?, STATE)?;
+    use numbers::*;
+    let state = attribute(
+        attribute(attribute(message, PROTOCOL_STATE)?, OF_TCP)?,
+        STATE,
+    )?;
     if *state.first()? != ESTABLISHED {
         return None;
     }
-    let original = find(message, ORIGINAL)?;
-    let (ip, protocol) = (find(original, IP)?, find(original, PROTOCOL)?);
-    if *find(protocol, NUMBER)?.first()? != TCP {
+    let original = attribute(message, ORIGINAL)?;
+    let (ip, protocol) = (attribute(original, IP)?, attribute(original, PROTOCOL)?);
+    if *attribute(protocol, NUMBER)?.first()? != TCP {
         return None;
     }
     let address = |number| {
-        let bytes = <[u8; 4]>::try_from(find(ip, number)?.get(..4)?).ok()?;
+        let bytes = <[u8; 4]>::try_from(attribute(ip, number)?.get(..4)?).ok()?;
         Some(IpAddr::from(bytes))
     };
-    let port = find(protocol, PORT_TO)?.get(..2)?;
+    let port = attribute(protocol, PORT_TO)?.get(..2)?;
     let port = u16::from_be_bytes([port[0], port[1]]);
     Some(Flow {
         from: address(V4_FROM)?,
         to: SocketAddr::new(address(V4_TO)?, port),
     })
-}
-
-/// The value of one attribute in a list.
-fn find(mut attributes: &[u8], number: u16) -> Option<&[u8]> {
-    // The two highest bits are flags for nested attributes and for network byte order.
-    const NUMBER: u16 = 0x3fff;
-    const PREFIX: usize = 4;
-    loop {
-        let length = usize::from(u16::from_ne_bytes([
-            *attributes.first()?,
-            *attributes.get(1)?,
-        ]));
-        let kind = u16::from_ne_bytes([*attributes.get(2)?, *attributes.get(3)?]) & NUMBER;
-        let value = attributes.get(PREFIX..length)?;
-        if kind == number {
-            return Some(value);
-        }
-        attributes = attributes.get(length.max(PREFIX).next_multiple_of(4)..)?;
-    }
 }
 
 #[cfg(test)]
@@ -199,13 +123,7 @@ mod tests {
         let original = [nested(1, &ip), nested(2, &ports)].concat();
         let reply = nested(2, &[0; 8]);
         let protocol = nested(4, &nested(1, &nested(1, &[state])));
-        let attributes = [nested(1, &original), reply, protocol].concat();
-        let length = u32::try_from(HEADER + GENERIC + attributes.len()).unwrap();
-        let mut out = length.to_ne_bytes().to_vec();
-        out.extend_from_slice(&NEW.to_ne_bytes());
-        out.resize(HEADER + GENERIC, 0);
-        out.extend(attributes);
-        out
+        [nested(1, &original), reply, protocol].concat()
     }
 
     fn pods() -> Flow {
@@ -217,27 +135,19 @@ mod tests {
 
     #[test]
     fn established_connections_by_where_they_meant_to_go() {
-        let mut flows = Vec::new();
-        let two = [message(ESTABLISHED), message(7)].concat();
-        assert_eq!(take_messages(&two, &mut flows), Ok(true));
-        assert_eq!(flows, [pods()], "one that waits to end is over");
+        assert_eq!(flow(&message(ESTABLISHED)), Some(pods()));
+        assert_eq!(flow(&message(7)), None, "one that waits to end is over");
     }
 
     #[test]
     fn damaged_answers_are_none() {
         let whole = message(ESTABLISHED);
-        for length in 0..whole.len() {
-            let mut flows = Vec::new();
-            let _ = take_messages(&whole[..length], &mut flows);
-            assert!(flows.is_empty(), "cut at {length}");
-        }
-        let body = &whole[HEADER + GENERIC..];
-        for at in 0..body.len() {
-            let mut other = body.to_vec();
+        for at in 0..whole.len() {
+            assert_eq!(flow(&whole[..at]), None, "cut at {at}");
+            let mut other = whole.clone();
             other[at] = 0xff;
             let _no_panic = flow(&other);
         }
-        assert_eq!(find(&[0; 64], 1), None, "an attribute without a length");
     }
 
     #[test]

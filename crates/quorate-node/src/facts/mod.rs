@@ -32,7 +32,6 @@ mod ports;
 mod readyz;
 mod runtime;
 mod session_cache;
-mod start_time;
 pub(crate) mod static_pods;
 mod stored;
 
@@ -66,7 +65,6 @@ pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};
 pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, DnsPods, dns_pods};
-pub(crate) use connections::processes;
 pub(crate) use conversion::{
     CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
 };
@@ -139,9 +137,12 @@ async fn collect(
     );
     let control_plane = async {
         let began = Instant::now();
+        let own_etcd = etcd::client(paths, &with_etcd);
+        let connected = own_etcd.as_ref().ok().and_then(Option::as_ref);
+        let converts = look.conversion.is_some();
         let (etcd, api) = tokio::join!(
-            Box::pin(etcd::look(paths, &with_etcd, session_cache)),
-            Box::pin(api::look(paths, &with_api, look.conversion.as_ref())),
+            Box::pin(etcd::look(&own_etcd, &with_etcd, session_cache)),
+            Box::pin(api::look(paths, &with_api, connected, converts)),
         );
         let member = etcd.get().ok().and_then(Option::as_ref);
         let has_leader = member.map(|member| member.leader.is_some());
@@ -188,7 +189,7 @@ async fn collect(
             session_cache
         )),
         old_address::look(paths, &tools),
-        shared_address::look(paths, &tools),
+        blocking(shared_address::WHAT, paths, shared_address::look),
         Box::pin(static_pods::look(paths, &tools, &manifests)),
         etcd_data(paths, &with_etcd),
         free_for_etcd(paths, &with_etcd),

@@ -3,8 +3,7 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
-use super::{connections::processes, start_time::started};
-use crate::{beneath, durable::FileError, paths::Paths};
+use crate::{beneath, durable::FileError, paths::Paths, process::Process};
 
 /// The components, their process names, which the kernel cuts off after 15 characters, and their kubeconfigs.
 const COMPONENTS: [(&str, &str, &str); 2] = [
@@ -25,11 +24,9 @@ pub(crate) fn look(paths: &Paths) -> Result<BTreeMap<&'static str, (i32, bool)>,
     {
         return Ok(found);
     }
-    for process in processes(paths)? {
-        let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-        let component = COMPONENTS
-            .iter()
-            .find(|(_, comm, _)| *comm == name.trim_end());
+    for process in Process::all(paths)? {
+        let name = process.name();
+        let component = COMPONENTS.iter().find(|(_, comm, _)| *comm == name);
         let Some((component, _, conf)) = component else {
             continue;
         };
@@ -38,18 +35,14 @@ pub(crate) fn look(paths: &Paths) -> Result<BTreeMap<&'static str, (i32, bool)>,
         };
         // Any program may have that name, but only the static pod has the kubeconfig.
         let own = Path::new("/etc/kubernetes").join(conf);
-        if beneath::open(&process.join("root"), &own).is_err() {
+        if beneath::open(&process.entry("root"), &own).is_err() {
             continue;
         }
-        if let (Some(started), Some(id)) = (started(paths, &process)?, id(&process)) {
-            found.insert(*component, (id, started < written));
+        if let Some(started) = process.started(paths)? {
+            found.insert(*component, (process.id, started < written));
         }
     }
     Ok(found)
-}
-
-fn id(process: &Path) -> Option<i32> {
-    process.file_name()?.to_str()?.parse().ok()
 }
 
 /// When a file was written or renamed into place, since 1970.
@@ -64,7 +57,7 @@ fn written(path: &Path) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{facts::start_time::tests::process, testing};
+    use crate::{process::tests::process, testing};
 
     #[test]
     fn who_started_before_the_certificate_was_written() {

@@ -5,18 +5,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    os::fd::AsRawFd,
     sync::Mutex,
 };
 
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket,
-};
+use nix::sys::socket::SockProtocol;
 
 use crate::{
     durable::{self, FileError},
+    netlink,
     paths::Paths,
+    process::Process,
     shown,
 };
 
@@ -76,78 +74,20 @@ fn read_tables(paths: &Paths) -> Result<Sockets, FileError> {
 
 /// `sock_diag(7)`: a dump of TCP sockets in the state LISTEN, for IPv4 and IPv6.
 fn ask_kernel() -> nix::Result<Sockets> {
-    let mut sockets = Sockets::new();
-    for family in [family::INET, family::INET6] {
-        let socket = socket(
-            AddressFamily::Netlink,
-            SockType::Datagram,
-            SockFlag::SOCK_CLOEXEC,
-            SockProtocol::NetlinkSockDiag,
-        )?;
-        send(socket.as_raw_fd(), &request(family), MsgFlags::empty())?;
-        let mut buffer = vec![0; 64 << 10];
-        loop {
-            let length = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
-            if !take_messages(&buffer[..length], &mut sockets)? {
-                break;
-            }
-        }
-    }
-    Ok(sockets)
-}
-
-/// Address families by number.
-mod family {
-    pub(super) const INET: u8 = 2;
-    pub(super) const INET6: u8 = 10;
-}
-
-/// Length of a netlink message's header.
-const HEADER: usize = 16;
-/// `SOCK_DIAG_BY_FAMILY`.
-const BY_FAMILY: u16 = 20;
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
-
-/// A request: a netlink header and an `inet_diag_req_v2`.
-fn request(family: u8) -> Vec<u8> {
-    const LENGTH: u32 = 72;
-    const REQUEST_AND_DUMP: u16 = 0x301;
+    const BY_FAMILY: u16 = 20;
+    const FAMILIES: [u8; 2] = [2, 10];
     const TCP: u8 = 6;
     const STATE_LISTEN: u32 = 10;
-    let mut out = Vec::with_capacity(LENGTH as usize);
-    out.extend_from_slice(&LENGTH.to_ne_bytes());
-    out.extend_from_slice(&BY_FAMILY.to_ne_bytes());
-    out.extend_from_slice(&REQUEST_AND_DUMP.to_ne_bytes());
-    out.extend_from_slice(&[0; 8]);
-    out.extend_from_slice(&[family, TCP, 0, 0]);
-    out.extend_from_slice(&(1u32 << STATE_LISTEN).to_ne_bytes());
-    // The remaining zeros match any address and port.
-    out.resize(LENGTH as usize, 0);
-    out
-}
-
-/// Reads the sockets from one datagram. `false`: the dump is complete.
-fn take_messages(mut datagram: &[u8], sockets: &mut Sockets) -> nix::Result<bool> {
-    while datagram.len() >= HEADER {
-        let u16_at = |at: usize| u16::from_ne_bytes([datagram[at], datagram[at + 1]]);
-        let length =
-            u32::from_ne_bytes([datagram[0], datagram[1], datagram[2], datagram[3]]) as usize;
-        if length < HEADER || length > datagram.len() {
-            return Err(nix::errno::Errno::EBADMSG);
-        }
-        match u16_at(4) {
-            DONE => return Ok(false),
-            ERROR => return Err(nix::errno::Errno::EOPNOTSUPP),
-            BY_FAMILY => sockets.extend(socket_of(&datagram[HEADER..length])),
-            _ => {}
-        }
-        // Messages are aligned to four bytes.
-        datagram = datagram
-            .get(length.next_multiple_of(4)..)
-            .unwrap_or_default();
+    const REQUEST_BYTES: usize = 56;
+    let mut sockets = Sockets::new();
+    for family in FAMILIES {
+        // An `inet_diag_req_v2`. The remaining zeros match any address and port.
+        let mut request = [[family, TCP, 0, 0], (1u32 << STATE_LISTEN).to_ne_bytes()].concat();
+        request.resize(REQUEST_BYTES, 0);
+        let protocol = SockProtocol::NetlinkSockDiag;
+        sockets.extend(netlink::dump(protocol, BY_FAMILY, &request, socket_of)?);
     }
-    Ok(true)
+    Ok(sockets)
 }
 
 /// Inode and port of an `inet_diag_msg`.
@@ -174,33 +114,11 @@ fn owners(paths: &Paths, inodes: &BTreeSet<u64>) -> BTreeMap<u64, String> {
     if inodes.is_empty() {
         return found;
     }
-    let Ok(processes) = fs::read_dir(paths.at("/proc")) else {
-        return found;
-    };
-    for process in processes.flatten() {
-        if found.len() == inodes.len() {
-            break;
-        }
-        let id = process.file_name();
-        if !id
-            .to_str()
-            .is_some_and(|id| id.bytes().all(|b| b.is_ascii_digit()))
-        {
-            continue;
-        }
-        let Ok(descriptors) = fs::read_dir(process.path().join("fd")) else {
-            continue;
-        };
-        for descriptor in descriptors.flatten() {
-            let Ok(target) = fs::read_link(descriptor.path()) else {
-                continue;
-            };
-            let inode = target
-                .to_str()
-                .and_then(|t| t.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok());
-            if let Some(inode) = inode.filter(|inode| inodes.contains(inode)) {
-                let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-                found.insert(inode, shown::line(&name));
+    for process in Process::all(paths).unwrap_or_default() {
+        for inode in process.sockets().filter(|inode| inodes.contains(inode)) {
+            found.insert(inode, shown::line(&process.name()));
+            if found.len() == inodes.len() {
+                return found;
             }
         }
     }
@@ -209,6 +127,8 @@ fn owners(paths: &Paths, inodes: &BTreeSet<u64>) -> BTreeMap<u64, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::testing;
 
@@ -236,26 +156,6 @@ garbage
                 eprintln!("SKIPPED: this kernel has no sock_diag for TCP: {err}");
             }
         }
-    }
-
-    #[test]
-    fn damaged_answers_of_the_kernel_are_none() {
-        let mut sockets = Sockets::new();
-        let header = |length: u32, kind: u16| {
-            let mut out = length.to_ne_bytes().to_vec();
-            out.extend_from_slice(&kind.to_ne_bytes());
-            out.resize(HEADER, 0);
-            out
-        };
-        assert!(take_messages(&header(15, BY_FAMILY), &mut sockets).is_err());
-        assert!(take_messages(&header(99, BY_FAMILY), &mut sockets).is_err());
-        assert!(take_messages(&header(16, ERROR), &mut sockets).is_err());
-        assert_eq!(
-            take_messages(&header(16, BY_FAMILY), &mut sockets),
-            Ok(true)
-        );
-        assert_eq!(take_messages(&header(16, DONE), &mut sockets), Ok(false));
-        assert!(sockets.is_empty());
     }
 
     #[test]
