@@ -198,11 +198,11 @@ impl LocalMachines {
             Err(error) => return Err(error),
         };
         Ok(cluster
-            .hosts()
+            .powers()
             .await?
             .into_iter()
-            .map(|host| {
-                let power = match host.power {
+            .map(|(host, power)| {
+                let power = match power {
                     quorate_local::Power::Running => Power::Running,
                     quorate_local::Power::Frozen => Power::Frozen,
                     quorate_local::Power::Off => Power::Off,

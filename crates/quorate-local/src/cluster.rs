@@ -267,6 +267,14 @@ impl Cluster {
         self.with(Home::statuses).await
     }
 
+    /// All hosts, and whether each runs. Much faster than [`Cluster::hosts`].
+    ///
+    /// # Errors
+    /// If the state or the machine cannot be read.
+    pub async fn powers(&self) -> Result<Vec<(HostSpec, Power)>> {
+        self.with(Home::powers).await
+    }
+
     /// The specification that a host was created from.
     ///
     /// # Errors

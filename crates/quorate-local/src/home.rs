@@ -375,6 +375,15 @@ impl Home {
         store::remove_tree(&gone)
     }
 
+    /// The hosts, and whether each runs.
+    pub(crate) fn powers(&self) -> Result<Vec<(HostSpec, Power)>> {
+        let with_power = |spec: HostSpec| {
+            let power = power(&self.cgroup(&spec.name)?)?;
+            Ok((spec, power))
+        };
+        self.hosts()?.into_iter().map(with_power).collect()
+    }
+
     /// The current status of the hosts.
     pub(crate) fn statuses(&self) -> Result<Vec<HostStatus>> {
         let cuts = self.cuts()?;
@@ -386,7 +395,7 @@ impl Home {
 
     fn status(&self, spec: HostSpec, cuts: &BTreeSet<Cut>) -> Result<HostStatus> {
         let cgroup = self.cgroup(&spec.name)?;
-        let init = process::init(&cgroup.processes()?).and_then(process::describe);
+        let init = process::init(&cgroup.processes()).and_then(process::describe);
         Ok(HostStatus {
             cluster: self.record.name.clone(),
             power: power(&cgroup)?,
@@ -410,7 +419,7 @@ impl Home {
     pub(crate) fn init_of(&self, host: &HostName) -> Result<i32> {
         self.spec(host)?;
         let cgroup = self.cgroup(host)?;
-        process::init(&cgroup.processes()?).ok_or(Error::WrongPower {
+        process::init(&cgroup.processes()).ok_or(Error::WrongPower {
             host: host.clone(),
             power: power(&cgroup)?,
             expected: "running",
@@ -441,7 +450,7 @@ impl Home {
 }
 
 fn power(cgroup: &HostCgroup) -> Result<Power> {
-    Ok(match (cgroup.processes()?.is_empty(), cgroup.frozen()?) {
+    Ok(match (cgroup.is_empty(), cgroup.frozen()?) {
         (true, _) => Power::Off,
         (false, true) => Power::Frozen,
         (false, false) => Power::Running,

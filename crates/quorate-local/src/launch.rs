@@ -199,7 +199,7 @@ pub(crate) fn start(launch: &Launch<'_>) -> Result<()> {
             .during("wait for", Path::new("the launcher"))?;
         // A launcher of a killed command may have been first and holds the lock: then that launcher starts the host.
         ended = status.is_some_and(|status| status.code() != Some(BUSY));
-        Ok(ended || process::init(&launch.cgroup.processes()?).is_some())
+        Ok(ended || process::init(&launch.cgroup.processes()).is_some())
     });
     if matches!(started, Ok(true)) && !ended {
         // While this program runs, it has to reap the launcher; afterwards the machine's init process does.

@@ -171,6 +171,34 @@ impl Local {
         blocking(move || settings::planned(uplink)).await
     }
 
+    /// Checks the subnet of a cluster that does not exist yet. [`Local::create`] reports all other problems, such as
+    /// missing privileges.
+    ///
+    /// # Errors
+    /// [`Error::SubnetTaken`].
+    pub async fn expect_free_subnet(&self, spec: &ClusterSpec) -> Result<()> {
+        let (local, spec) = (self.clone(), spec.clone());
+        let checked = blocking(move || {
+            if local.record(&spec.name)?.is_some() {
+                return Ok(());
+            }
+            let registry = Registry::open()?;
+            let held = registry.claim_of(&spec.name).map(|claim| claim.key.clone());
+            let wish = Wish {
+                name: &spec.name,
+                key: &held.map_or_else(|| ClusterKey::random(&spec.name), Ok)?,
+                root: &local.root,
+                bridge: spec.bridge.as_ref(),
+                subnet: spec.subnet,
+            };
+            registry.available(&wish).map(drop)
+        });
+        match checked.await {
+            Err(taken @ Error::SubnetTaken { .. }) => Err(taken),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
     /// The changes to the machine that its clusters currently need. Removing the last cluster reverts them.
     ///
     /// # Errors

@@ -131,7 +131,7 @@ pub(crate) fn clear(cgroup: &HostCgroup, host: &HostName) -> Result<()> {
     let start = Instant::now();
     // Repeat this: between two checks a launcher can enter the cgroup or the host can reboot itself.
     let gone = until(GONE_WITHIN, || {
-        let processes = cgroup.processes()?;
+        let processes = cgroup.processes();
         if processes.is_empty() {
             return Ok(cgroup.remove());
         }
@@ -142,7 +142,7 @@ pub(crate) fn clear(cgroup: &HostCgroup, host: &HostName) -> Result<()> {
         )?;
         Ok(false)
     })?;
-    match (gone, cgroup.processes()?) {
+    match (gone, cgroup.processes()) {
         (true, _) => Ok(()),
         (false, processes) => {
             let what = format!("cgroup or processes {processes:?}");
@@ -177,7 +177,7 @@ fn end(cgroup: &HostCgroup, processes: Vec<i32>, within: Duration) -> Result<()>
     }
     // The launcher now removes the network interface and exits.
     let patience = Instant::now();
-    for pid in cgroup.processes()? {
+    for pid in cgroup.processes() {
         if let Some(handle) = Handle::open(pid)? {
             handle.ended(LAUNCHER_ENDS_WITHIN.saturating_sub(patience.elapsed()))?;
         }

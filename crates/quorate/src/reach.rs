@@ -77,7 +77,7 @@ pub trait Reach {
     /// Settings of this machine that creating the cluster's machines would change, one line each.
     ///
     /// # Errors
-    /// If the settings cannot be read.
+    /// If the settings cannot be read, or the subnet of a new cluster is taken.
     async fn changes_here(&self, _cluster: &ClusterFile) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
     }
@@ -166,14 +166,19 @@ impl Reach for Ssh {
     }
 
     async fn changes_here(&self, cluster: &ClusterFile) -> Result<Vec<String>, Failure> {
-        match cluster.spec.provider {
+        match &cluster.spec.provider {
             Provider::Ssh | Provider::Terraform { .. } => Ok(Vec::new()),
-            Provider::Local { .. } => {
-                let usage =
-                    |error: quorate_local::BadName| Failure::from_error(Exit::Usage, &error);
-                let name = cluster.spec.name.as_str().parse().map_err(usage)?;
-                let changes = local()?
-                    .machine_changes(&quorate_local::ClusterSpec::new(name))
+            Provider::Local { subnet, .. } => {
+                let name = cluster.spec.name.as_str().parse();
+                let name = name.map_err(|error| Failure::from_error(Exit::Usage, &error))?;
+                let (local, mut spec) = (local()?, quorate_local::ClusterSpec::new(name));
+                spec.subnet = subnet.parse().ok();
+                local.expect_free_subnet(&spec).await.map_err(|error| {
+                    Failure::from_error(Exit::Usage, &error)
+                        .hint("set `provider.subnet` in the cluster file to a /24 that this machine does not use")
+                })?;
+                let changes = local
+                    .machine_changes(&spec)
                     .await
                     .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
                 Ok(changes.iter().map(ToString::to_string).collect())
@@ -265,15 +270,15 @@ async fn running_locally(cluster: &ClusterFile) -> Result<BTreeMap<NodeName, Mac
         .parse()
         .map_err(|error: quorate_local::BadName| Failure::from_error(Exit::Usage, &error))?;
     let hosts = match local()?.open(&name) {
-        Ok(local) => local.hosts().await,
+        Ok(local) => local.powers().await,
         Err(quorate_local::Error::NoSuchCluster { .. }) => return Ok(BTreeMap::new()),
         Err(error) => Err(error),
     }
     .map_err(|error| Failure::from_error(Exit::Unknown, &error))?;
     Ok(hosts
         .into_iter()
-        .filter(|host| host.power != quorate_local::Power::Off)
-        .filter_map(|host| {
+        .filter(|(_, power)| *power != quorate_local::Power::Off)
+        .filter_map(|(host, _)| {
             let node: NodeName = host.name.as_str().parse().ok()?;
             let number = node.as_str().strip_prefix("cp-")?;
             let left = number.bytes().all(|b| b.is_ascii_digit())

@@ -1,5 +1,6 @@
 //! The cgroups of one host: creates, limits, freezes and removes them, and lists their processes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -46,31 +47,31 @@ impl HostCgroup {
     }
 
     /// All processes of the host, including the launcher; empty if the host is off.
-    pub(crate) fn processes(&self) -> Result<Vec<i32>> {
-        let mut found = Vec::new();
+    pub(crate) fn processes(&self) -> Vec<i32> {
+        let found: BTreeSet<i32> = self.walk().collect();
+        found.into_iter().collect()
+    }
+
+    /// Whether the host has no process.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.walk().next().is_none()
+    }
+
+    /// The processes of each cgroup of the host, as far as they are asked for.
+    fn walk(&self) -> impl Iterator<Item = i32> {
         let mut open = vec![self.tracking()];
-        while let Some(dir) = open.pop() {
+        let cgroups = std::iter::from_fn(move || {
+            let dir = open.pop()?;
             // A cgroup can disappear during the walk, and threaded cgroups cannot be read. Neither contains processes.
-            let Ok(text) = fs::read_to_string(dir.join("cgroup.procs")) else {
-                continue;
-            };
-            found.extend(
-                text.lines()
-                    .filter_map(|line| line.parse::<i32>().ok())
-                    .filter(|&pid| pid > 0),
-            );
-            if let Ok(children) = store::entries(&dir) {
-                open.extend(
-                    children
-                        .into_iter()
-                        .map(|name| dir.join(name))
-                        .filter(|path| path.is_dir()),
-                );
-            }
-        }
-        found.sort_unstable();
-        found.dedup();
-        Ok(found)
+            let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
+            let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+            let children =
+                entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            open.extend(children.map(|child| child.path()));
+            let ids = text.lines().filter_map(|line| line.parse().ok());
+            Some(ids.filter(|&pid| pid > 0).collect::<Vec<i32>>())
+        });
+        cgroups.flatten()
     }
 
     /// Whether a process belongs to the host, according to `/proc/PID/cgroup`.

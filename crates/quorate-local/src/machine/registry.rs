@@ -108,16 +108,17 @@ impl Registry {
     /// Reserves resources for a cluster and selects those that the request leaves open. A cluster keeps resources that
     /// it already has.
     pub(crate) fn claim(&mut self, wish: &Wish<'_>) -> Result<Claim> {
-        let claim = choose(
-            &self.content.claims,
-            wish,
-            &network::taken()?,
-            &network::owner,
-        )?;
+        let claim = self.available(wish)?;
         if self.content.claims.get(wish.name) != Some(&claim) {
             self.hold(wish.name, claim.clone())?;
         }
         Ok(claim)
+    }
+
+    /// What [`Registry::claim`] would reserve.
+    pub(crate) fn available(&self, wish: &Wish<'_>) -> Result<Claim> {
+        let claims = &self.content.claims;
+        choose(claims, wish, &network::taken()?, &network::owner)
     }
 
     /// Reserves the same resources as before, for example after a reboot of the machine.

@@ -337,6 +337,10 @@ async fn what_collides_is_refused_by_name() {
         .create(&rig.base, &two)
         .await
         .expect_err("the subnet is taken");
+    let foreseen = other.expect_free_subnet(&two).await.expect_err("taken");
+    assert_eq!(foreseen.to_string(), refused.to_string());
+    let own = rig.local.expect_free_subnet(&spec).await;
+    own.expect("a cluster may keep its own subnet");
     assert_eq!(
         refused.to_string(),
         format!(
