@@ -270,10 +270,28 @@ fn configuration(settings: &ClusterSettings, node: &Peer, extra: &Extra<'_>) -> 
     let minor = settings.kubernetes.split('.').nth(1);
     let minor = minor.and_then(|minor| minor.parse().ok());
     if extra.restarts_soon && minor.is_some_and(|minor: u32| minor >= RESTART_PERIOD_SINCE) {
-        let kind = "kind: KubeletConfiguration\n";
-        text = text.replacen(kind, &format!("{kind}{RESTART_PERIOD}"), 1);
+        text = with_restart_period(text);
     }
     text
+}
+
+/// Adds [`RESTART_PERIOD`], unless the cluster's owner has set the period or a feature gate without which the kubelet refuses it.
+fn with_restart_period(text: String) -> String {
+    let decided = [
+        "maxContainerRestartPeriod",
+        "KubeletCrashLoopBackOffMax",
+        "AllBeta",
+    ];
+    if decided.iter().any(|name| text.contains(name)) {
+        return text;
+    }
+    let kind = "kind: KubeletConfiguration\n";
+    // The configuration of an adopted cluster has the key without a value. Of two equal keys, kubeadm uses the last one.
+    text.replacen("\"crashLoopBackOff\": {}\n", "", 1).replacen(
+        kind,
+        &format!("{kind}{RESTART_PERIOD}"),
+        1,
+    )
 }
 
 #[cfg(test)]
@@ -348,6 +366,28 @@ pub(crate) mod tests {
         let plain = configuration(&settings(), &node, &Extra::default());
         assert!(!plain.contains("certificatesDir") && !plain.contains("bootstrapTokens"));
         assert!(plain.contains("mode: iptables\n"));
+    }
+
+    #[test]
+    fn an_adopted_cluster_gets_the_restart_period_unless_its_owner_has_decided() {
+        let period = |fields: &str| {
+            let cluster = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n";
+            let adopted = quorate_plan::adopted::Adopted::read(cluster, Some(fields)).unwrap();
+            let text = adopted
+                .kubelet_configuration(settings().kind.cgroup)
+                .unwrap();
+            // This parser refuses a key that is there twice.
+            let read: serde_json::Value =
+                serde_saphyr::from_str(&with_restart_period(text)).unwrap();
+            read["crashLoopBackOff"]["maxContainerRestartPeriod"].clone()
+        };
+        assert_eq!(period("maxPods: 50"), "10s");
+        assert_eq!(period("crashLoopBackOff: {}"), "10s");
+        assert_eq!(
+            period("crashLoopBackOff: {maxContainerRestartPeriod: 1m}"),
+            "1m"
+        );
+        assert!(period("featureGates: {KubeletCrashLoopBackOffMax: false}").is_null());
     }
 
     #[test]
