@@ -58,6 +58,7 @@ const EXCEPTIONS: &[Exception] = &[
     owners("file /etc/systemd/system/kubelet.service"),
     owners("file /etc/sysctl.d/90-"),
     owners("line /etc/sysctl.d/90-"),
+    owners("setting net.bridge.bridge-nf-call-iptables "),
     owners("file /var/lib/quorate/components.json"),
     owners("file /var/lib/quorate/bundle"),
     owners("line /etc/default/kubelet "),
@@ -73,6 +74,16 @@ const EXCEPTIONS: &[Exception] = &[
         on: &[],
         begin: "line /var/lib/kubelet/config.yaml 1 failSwapOn: ",
         why: "the cluster's owner lets kubelets run beside swap, and who joins gets that, too",
+    },
+    Exception {
+        on: &[],
+        begin: "line /var/lib/kubelet/config.yaml 1 imageGCHighThresholdPercent: ",
+        why: "the cluster's owner lets kubelets keep their images, and new nodes inherit that",
+    },
+    Exception {
+        on: &CONTROL_PLANE,
+        begin: "line /var/lib/kubelet/kubeadm-flags.env ",
+        why: "new control-plane nodes inherit the owner's `--eviction-hard`",
     },
     Exception {
         on: &[FIRST_NODE],
@@ -199,7 +210,8 @@ fn by_apply(stage: &mut Stage, file: &str, names: &[&str]) -> Result<BTreeSet<St
     // In the converted cluster the owner had installed Flannel, and Quorate does not manage it. Here Quorate installs it.
     let flannel = text.replace("cni: none", "cni: flannel");
     anyhow::ensure!(flannel != text, "the cluster file names no network");
-    fs::write(file, flannel)?;
+    // A converted cluster starts without scheduled backups.
+    fs::write(file, format!("{flannel}backups: false\n"))?;
     trusted(stage, &hosts, file)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(120))?;
