@@ -80,6 +80,26 @@ fn told<'a>(seen: &'a mut Observation, host: &str) -> &'a mut HostConversion {
     }
 }
 
+/// A run may end when it has written the name into `/etc/hosts` on a worker, and not yet on the control-plane node.
+#[tokio::test(start_paused = true)]
+async fn a_name_that_does_not_resolve_yet_is_no_hairpin() {
+    let (shared, intent) = existing(cluster(false)).await;
+    let is_hairpin = |world: &mut World| {
+        let refused = plan(&intent, &world.observe(&intent)).refused;
+        refused
+            .iter()
+            .any(|refusal| matches!(refusal, Refusal::EndpointHairpin { .. }))
+    };
+    shared.change(|world| {
+        world.hairpin = false;
+        assert!(is_hairpin(world));
+        world.hairpin = true;
+        let balancer = std::mem::take(&mut world.resolves);
+        world.machine_mut(&node("w-1")).disk.hosts_lines = balancer;
+        assert!(!is_hairpin(world));
+    });
+}
+
 /// Adds a client that is connected to the old address on the control-plane node, and whose process is unknown.
 fn comes(seen: &mut Observation, from: &str) {
     let client = ConnectedClient {

@@ -157,7 +157,8 @@ fn is_answered(facts: &HostFacts) -> Result<bool, Missing> {
         && view.is_some_and(|view| view.answer != EndpointAnswer::Nobody))
 }
 
-/// Refuses if the endpoint responds to workers, but not to the original control-plane node.
+/// Refuses if the endpoint responds to workers, but not to the original control-plane node. That proves nothing while the name does not resolve
+/// there: a run may have ended after it wrote `/etc/hosts` on the workers only.
 fn hairpin(
     foreign: &Foreign<'_>,
     silent: &BTreeSet<NodeName>,
@@ -166,7 +167,11 @@ fn hairpin(
     let node = &foreign.original.name;
     let workers = foreign.workers()?.into_iter().map(|worker| worker.name);
     let answered: BTreeSet<NodeName> = workers.filter(|worker| !silent.contains(worker)).collect();
-    if silent.contains(node) && !answered.is_empty() {
+    if !silent.contains(node) || answered.is_empty() {
+        return Ok(());
+    }
+    let view = foreign.seen.host(node)?.endpoint.get()?.as_ref();
+    if view.is_some_and(|view| !view.resolves.is_empty()) {
         draft.refuse(Refusal::EndpointHairpin {
             node: node.clone(),
             endpoint: foreign.intent.spec.endpoint.to_string(),
