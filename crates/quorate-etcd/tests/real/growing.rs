@@ -1,5 +1,6 @@
 //! Adding, starting and promoting members.
 
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use quorate_etcd::{ConnectError, EtcdError, MemberId};
@@ -35,6 +36,7 @@ async fn one_grows_to_three_by_learners() {
         .unwrap_err();
     assert!(matches!(twice, EtcdError::PeerUrlExists), "{twice:?}");
 
+    let before_m2 = Instant::now();
     lab.start(2, "existing", &[1, 2], &[]);
     let m2 = lab.client(2);
     let status = eventually(
@@ -82,35 +84,43 @@ async fn one_grows_to_three_by_learners() {
     );
 
     // Two voters: etcd refuses the next member until they have been connected for 5 s.
-    let refused_since = Instant::now();
-    let refusal = m1.member_add_learner(&lab.peer_url(3), SOON).await;
-    let added_early = refusal.is_ok();
-    lab.ready(2).await;
-    if !added_early {
-        assert!(
-            matches!(refusal, Err(EtcdError::UnhealthyCluster)),
-            "{refusal:?}"
-        );
-        lab.join(1, 3, &[1, 2, 3]).await;
-    }
-    eprintln!(
-        "third member: first refused: {}, voter after {:?}",
-        !added_early,
-        refused_since.elapsed()
-    );
+    let third = lab.add_learner(1, 3).await;
+    let accepted_after = before_m2.elapsed();
     assert!(
-        !added_early,
-        "etcd accepted a member although two voters were connected for less than 5 s"
+        accepted_after >= Duration::from_secs(5),
+        "etcd accepted a member {accepted_after:?} after the second voter was started"
     );
-    assert!(
-        refused_since.elapsed() > Duration::from_secs(2),
-        "the refusal lasted only {:?}",
-        refused_since.elapsed()
-    );
+    lab.start(3, "existing", &[1, 2, 3], &[]);
+    lab.promote(1, &third).await;
+    // The third member applies its own promotion after the leader does.
+    lab.ready(3).await;
+    eventually(SOON, "m3 knows that it is a voter", || async {
+        let status = lab.client(3).status(SOON).await.ok()?;
+        (!status.is_learner).then_some(())
+    })
+    .await;
 
     let members = lab.client(3).members(true, SOON).await.unwrap();
     assert_eq!(members.len(), 3);
     assert!(members.iter().all(|m| !m.is_learner));
+}
+
+/// Asks m1 to add `n` until it refuses because too few members are connected. It notices a loss only some time after the kill.
+async fn refused_as_unhealthy(lab: &Lab, n: u8) -> EtcdError {
+    let m1 = lab.client(1);
+    eventually(Duration::from_secs(20), "etcd notices the loss", || async {
+        match m1.member_add_learner(&lab.peer_url(n), SOON).await {
+            Err(refused @ EtcdError::UnhealthyCluster) => Some(refused),
+            Ok(early) => {
+                m1.member_remove(early.id, SOON).await.unwrap();
+                None
+            }
+            // The ID of a member that was removed in this second.
+            Err(EtcdError::MemberNotFound) => None,
+            Err(err) => panic!("{err:?}"),
+        }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,14 +136,8 @@ async fn adding_needs_a_majority_of_the_larger_cluster() {
     m1.member_remove(learner.id, SOON).await.unwrap();
     // Of four members (three and the new one, which counts as down) two are connected, but three are needed.
     lab.kill(3);
-    let refused = eventually(Duration::from_secs(20), "etcd notices the loss", || async {
-        m1.member_add_learner(&lab.peer_url(5), SOON).await.err()
-    })
-    .await;
-    assert!(
-        matches!(refused, EtcdError::UnhealthyCluster),
-        "{refused:?}"
-    );
+    lab.leader(&[1, 2]).await;
+    let refused = refused_as_unhealthy(&lab, 5).await;
     assert!(!refused.may_have_applied());
 }
 
@@ -156,22 +160,7 @@ async fn five_with_one_down_still_take_a_member() {
     // The killed member may have been the leader. An election takes longer than the time limit of a call.
     lab.leader(&[1, 2, 3]).await;
     // Now only three of six are connected.
-    eventually(
-        Duration::from_secs(20),
-        "etcd notices the second loss",
-        || async {
-            match m1.member_add_learner(&lab.peer_url(6), SOON).await {
-                Err(EtcdError::UnhealthyCluster) => Some(()),
-                Ok(early) => m1
-                    .member_remove(early.id, SOON)
-                    .await
-                    .map(|_| None)
-                    .unwrap(),
-                Err(err) => panic!("{err:?}"),
-            }
-        },
-    )
-    .await;
+    refused_as_unhealthy(&lab, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -266,32 +255,25 @@ async fn within_one_second_an_id_comes_back() {
     lab.bootstrap(&[1], &[]).await;
     let m1 = lab.client(1);
     let url = lab.peer_url(2);
-    // Three calls take milliseconds. If they cross the boundary of a second, etcd accepts the member, and the next attempt starts early in a second.
-    let mut refusal = None;
-    for _ in 0..10 {
-        let Ok(first) = m1.member_add_learner(&url, SOON).await else {
-            continue;
+    // The same URL and the same second hash to the ID that was just removed, and a removed ID cannot be used again. A member is accepted only
+    // in a later second than the one before it.
+    let removed = RefCell::new(Vec::new());
+    let refusal = eventually(Duration::from_secs(20), "an ID comes back", || async {
+        let member = match m1.member_add_learner(&url, SOON).await {
+            Ok(member) => member,
+            Err(err) => return Some(err),
         };
-        m1.member_remove(first.id, SOON).await.unwrap();
-        match m1.member_add_learner(&url, SOON).await {
-            Ok(second) => {
-                assert_ne!(second.id, first.id);
-                m1.member_remove(second.id, SOON).await.unwrap();
-            }
-            Err(err) => {
-                refusal = Some(err);
-                break;
-            }
-        }
-    }
-    // The same URL and the same second hash to the ID that was just removed, and a removed ID cannot be used again.
-    assert!(
-        matches!(refusal, Some(EtcdError::MemberNotFound)),
-        "{refusal:?}"
-    );
+        assert!(!removed.borrow().contains(&member.id), "{member:?}");
+        m1.member_remove(member.id, SOON).await.unwrap();
+        removed.borrow_mut().push(member.id);
+        None
+    })
+    .await;
+    assert!(matches!(refusal, EtcdError::MemberNotFound), "{refusal:?}");
+    assert!(!removed.borrow().is_empty());
     let later = eventually(SOON, "the second is over", || async {
         m1.member_add_learner(&url, SOON).await.ok()
     })
     .await;
-    assert!(later.is_learner);
+    assert!(later.is_learner && !removed.borrow().contains(&later.id));
 }

@@ -328,18 +328,23 @@ impl Lab {
         fs::read_to_string(self.path(&format!("m{n}.log"))).unwrap_or_default()
     }
 
-    /// Adds `n` as a learner through member `via`, starts it with `members`, and promotes it as soon as etcd allows.
-    pub async fn join(&mut self, via: u8, n: u8, members: &[u8]) {
+    /// Adds `n` as a learner through member `via`, as soon as etcd regards enough members as connected.
+    pub async fn add_learner(&self, via: u8, n: u8) -> Member {
         let client = self.client(via);
         let url = self.peer_url(n);
-        let added = eventually(Duration::from_secs(20), "a learner is accepted", || async {
+        eventually(Duration::from_secs(20), "a learner is accepted", || async {
             match client.member_add_learner(&url, SOON).await {
                 Ok(member) => Some(member),
                 Err(EtcdError::UnhealthyCluster) => None,
                 Err(err) => panic!("adding m{n}: {err:?}"),
             }
         })
-        .await;
+        .await
+    }
+
+    /// Adds `n` as a learner through member `via`, starts it with `members`, and promotes it as soon as etcd allows.
+    pub async fn join(&mut self, via: u8, n: u8, members: &[u8]) {
+        let added = self.add_learner(via, n).await;
         self.start(n, "existing", members, &[]);
         self.promote(via, &added).await;
     }
