@@ -26,7 +26,7 @@ import sys
 import tempfile
 
 import against_moto
-from against_moto import CHECKS, DEBIAN, OLD_DEBIAN, SKIPPED, Failed, Folder, Missing, Run, Stopped, Tools
+from rig import CHECKS, DEBIAN, OLD_DEBIAN, SKIPPED, Failed, Folder, Missing, Run, Stopped, Tools, end_all
 
 EXAMPLE = "adopt-single-master"
 
@@ -106,7 +106,7 @@ def main():
     finally:
         for each in (signal.SIGINT, signal.SIGTERM):
             signal.signal(each, signal.SIG_IGN)
-        against_moto.end_all()
+        end_all()
         shutil.rmtree(root, ignore_errors=True)
 
 

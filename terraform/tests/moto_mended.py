@@ -2,7 +2,7 @@
 plan would show changes that do not exist. The replacements only do what AWS does. A comment with `Lost:` states what moto drops. Seen with moto
 5.2.1.
 
-against_moto.py runs this script with the Python interpreter that has moto: moto_mended.py -H ADDRESS -p PORT
+rig.py runs this script with the Python interpreter that has moto: moto_mended.py -H ADDRESS -p PORT
 """
 
 import functools

@@ -14,9 +14,9 @@ import shutil
 import sys
 import tempfile
 
-import against_moto
+import rig
 
-PLANS = against_moto.TERRAFORM.parent / "crates/quorate-infra/tests/plans"
+PLANS = rig.TERRAFORM.parent / "crates/quorate-infra/tests/plans"
 
 # The attributes that a lint could need. The others would take megabytes.
 KEPT = {
@@ -72,7 +72,7 @@ def record(folder, name, *arguments, main=None, **variables):
         if main:
             changed = main(original)
             if changed == original:
-                raise against_moto.Failed(f"{name}: nothing to replace in main.tf")
+                raise rig.Failed(f"{name}: nothing to replace in main.tf")
             (folder.path / "main.tf").write_text(changed)
         folder.terraform("plan", "-out=saved.plan", *arguments, *folder.given(**variables))
         plan = json.loads(folder.terraform("show", "-json", "saved.plan"))
@@ -104,9 +104,9 @@ def complete(run):
 
 
 def adopt(run):
-    before = run.folder("examples/adopt-single-master/before", ami_id=against_moto.OLD_DEBIAN)
+    before = run.folder("examples/adopt-single-master/before", ami_id=rig.OLD_DEBIAN)
     before.apply()
-    folder = run.folder("examples/adopt-single-master", old_ami_id=against_moto.OLD_DEBIAN, ami_id=against_moto.DEBIAN, protection=True)
+    folder = run.folder("examples/adopt-single-master", old_ami_id=rig.OLD_DEBIAN, ami_id=rig.DEBIAN, protection=True)
     shutil.copy(before.path / "terraform.tfstate", folder.path / "terraform.tfstate")
     record(folder, "adopted")
     compute, security = folder.path / "compute.tf", folder.path / "security.tf"
@@ -122,20 +122,20 @@ def main():
     if sys.argv[1:]:
         sys.exit(__doc__)
     try:
-        tools = against_moto.Tools()
-    except against_moto.Missing as missing:
+        tools = rig.Tools()
+    except rig.Missing as missing:
         sys.exit(str(missing))
     PLANS.mkdir(parents=True, exist_ok=True)
     try:
         for what in (complete, adopt):
             with tempfile.TemporaryDirectory(prefix="quorate-plans-") as root:
-                run = against_moto.Run(tools, what.__name__, pathlib.Path(root))
+                run = rig.Run(tools, what.__name__, pathlib.Path(root))
                 try:
                     what(run)
                 finally:
                     run.moto.close()
     finally:
-        against_moto.end_all()
+        rig.end_all()
 
 
 if __name__ == "__main__":

@@ -19,9 +19,9 @@ import subprocess
 import sys
 import tempfile
 
-import against_moto
+import rig
 
-TERRAFORM = against_moto.TERRAFORM
+TERRAFORM = rig.TERRAFORM
 
 # This is not an example, but the configuration that users have before they follow one. The example exists because of the problems in it.
 BEFORE = "adopt-single-master/before"
@@ -111,18 +111,18 @@ def main():
     if not modules:
         static.run("tables of the READMEs are fresh", [sys.executable, str(TERRAFORM / "tests/tables.py"), "--check"])
     try:
-        terraform = against_moto.terraform_binary()
+        terraform = rig.terraform_binary()
         static.run("format", [terraform, "fmt", "-check", "-diff", "-recursive", str(TERRAFORM)], env={**os.environ, "TF_CLI_CONFIG_FILE": os.devnull, "CHECKPOINT_DISABLE": "1"})
         if not quick:
             with tempfile.TemporaryDirectory(prefix="quorate-static-") as root:
-                plugins = against_moto.plugins_for(terraform, pathlib.Path(root) / "plugins")
+                plugins = rig.plugins_for(terraform, pathlib.Path(root) / "plugins")
                 with_provider(static, terraform, plugins, pathlib.Path(root))
-    except against_moto.Missing as missing:
+    except rig.Missing as missing:
         static.skip(f"Terraform modules: {missing}")
     if not quick and not modules:
         checkov(static)
     print(f"{static.passed} passed, {static.failed} failed, {static.skipped} skipped", flush=True)
-    return 1 if static.failed else 0 if static.passed > 1 else against_moto.SKIPPED
+    return 1 if static.failed else 0 if static.passed > 1 else rig.SKIPPED
 
 
 if __name__ == "__main__":

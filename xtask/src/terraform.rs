@@ -325,6 +325,9 @@ fn counts(text: &str) -> Option<Counts> {
 mod tests {
     use super::*;
 
+    /// What the scripts share.
+    const RIG: &str = "terraform/tests/rig.py";
+
     #[test]
     fn what_the_scripts_say_is_counted() {
         let text = "ok: format\nSKIPPED: checkov: not on the PATH\nok: checkov 3: 5 passed, 0 failed, 2 suppressed\n\
@@ -351,7 +354,7 @@ mod tests {
         }
         assert!(build::root().join(FOR_LIVE).is_file());
         // The scripts use the same exit code.
-        let script = build::root().join("terraform/tests/against_moto.py");
+        let script = build::root().join(RIG);
         let text = std::fs::read_to_string(script).expect("a script that can be read");
         assert!(text.contains(&format!("\nSKIPPED = {NOTHING_TESTED}\n")));
     }
@@ -359,8 +362,9 @@ mod tests {
     #[test]
     fn what_is_missing_is_named_at_the_version_that_is_installed() {
         for (tool, variable, _) in &TOOLS {
-            let named = suites(Tier::Whole).iter().any(|suite| {
-                let script = build::root().join(suite.script);
+            let scripts = suites(Tier::Whole).into_iter().map(|suite| suite.script);
+            let named = scripts.chain([RIG]).any(|script| {
+                let script = build::root().join(script);
                 let text = std::fs::read_to_string(script).expect("a script that can be read");
                 let named =
                     |quote| text.contains(&format!("pip install {quote}{}{quote}", tool.packages));

@@ -187,7 +187,8 @@ fn arrows(findings: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
-fn tracked() -> Result<Vec<PathBuf>> {
+/// The files that Git tracks, relative to the root.
+pub fn tracked() -> Result<Vec<PathBuf>> {
     let output = Command::new("git")
         .current_dir(build::root())
         .args(["ls-files", "-z"])
@@ -216,7 +217,10 @@ fn names_and_lengths(files: &[PathBuf], findings: &mut Vec<String>) -> Result<()
                 ));
             }
         }
-        if path.extension().is_some_and(|extension| extension == "rs") {
+        if path
+            .extension()
+            .is_some_and(|ending| ending == "rs" || ending == "py")
+        {
             let text = std::fs::read_to_string(build::root().join(path))?;
             let lines = text.lines().count();
             if lines > LINES_MAX {
