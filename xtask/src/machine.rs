@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use crate::progress::Progress;
 
 /// A Debian package, and a program whose existence shows that the package is installed.
-struct Package {
+pub struct Package {
     name: &'static str,
     shows: &'static str,
     why: &'static str,
@@ -63,7 +63,7 @@ const PACKAGES: &[Package] = &[
 ];
 
 /// The packages that only live cases with their own package repositories need.
-const FOR_REPOSITORIES: &[Package] = &[
+pub const FOR_REPOSITORIES: &[Package] = &[
     Package {
         name: "dpkg-dev",
         shows: "dpkg-scanpackages",
@@ -85,6 +85,13 @@ const FOR_REPOSITORIES: &[Package] = &[
         why: "writes the index of a dnf repository",
     },
 ];
+
+/// The linter of shell scripts.
+pub const SHELLCHECK: Package = Package {
+    name: "shellcheck",
+    shows: "shellcheck",
+    why: "checks shell scripts",
+};
 
 /// What this machine can run.
 #[derive(Debug)]
@@ -133,23 +140,21 @@ impl Machine {
 /// # Errors
 /// If a package is missing and `install` is false, or if the installation fails.
 pub fn ensure_packages(progress: &mut Progress, install: bool) -> Result<()> {
-    ensure_packages_for(progress, install, false)
+    ensure_packages_with(progress, install, &[])
 }
 
-/// Like [`ensure_packages`], optionally with those that make package repositories.
+/// Like [`ensure_packages`], with `more` packages.
 ///
 /// # Errors
 /// As for [`ensure_packages`].
-pub fn ensure_packages_for(
+pub fn ensure_packages_with(
     progress: &mut Progress,
     install: bool,
-    repositories: bool,
+    more: &[&Package],
 ) -> Result<()> {
     let mut machine = Machine::look();
-    let more = FOR_REPOSITORIES
-        .iter()
-        .filter(|one| repositories && !on_path(one.shows));
-    machine.missing.extend(more.map(|one| one.name));
+    let missing = more.iter().filter(|one| !on_path(one.shows));
+    machine.missing.extend(missing.map(|one| one.name));
     if machine.missing.is_empty() {
         progress.skip("Debian packages", "all there");
         return Ok(());
@@ -157,7 +162,7 @@ pub fn ensure_packages_for(
     eprintln!("Debian packages that are missing:");
     for package in PACKAGES
         .iter()
-        .chain(FOR_REPOSITORIES)
+        .chain(more.iter().copied())
         .filter(|package| machine.missing.contains(&package.name))
     {
         eprintln!("    {:<18} {}", package.name, package.why);

@@ -3,6 +3,7 @@
 
 mod cargo;
 mod checks;
+mod scripts;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -189,7 +190,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         model_build: Duration::ZERO,
     };
     test.announce(&cases);
-    // The steps are: packages, quorate and the bundle; format, lints, licences and their tool, the collection and Ansible, building and running tests
+    // The steps are: packages, quorate and the bundle; format, lints, licences and their tool, scripts and their tools, the collection and Ansible, building and running tests
     // and model; and those of Terraform.
     let plays = cases.iter().any(|case| PLAYS.contains(&case.name.as_str()));
     let modules = cases.iter().any(|case| case.name == TERRAFORM);
@@ -204,7 +205,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         .flat_map(|case| case.kubernetes.split(' '))
         .chain(rest.then_some(build::KUBERNETES))
         .collect();
-    let steps = 14 + usize::from(options.full) + terraform::steps(tier);
+    let steps = 18 + usize::from(options.full) + terraform::steps(tier);
     test.progress.expect(
         2 + versions.len()
             + if rest { steps } else { 2 * usize::from(plays) }
@@ -212,11 +213,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
             + cases.iter().filter(|case| case.name == S3).count()
             + live::steps(&cases),
     );
-    test.packages(
-        cases
-            .iter()
-            .any(|case| PACKAGING.contains(&case.name.as_str())),
-    )?;
+    test.packages(&cases, rest)?;
     if rest {
         test.checks()?;
     } else if plays {
@@ -296,15 +293,20 @@ impl Test<'_> {
         self.tally.add(0, 0, 1);
     }
 
-    fn packages(&mut self, repositories: bool) -> Result<()> {
-        let installed = machine::ensure_packages_for(
-            &mut self.progress,
-            !self.options.no_install,
-            repositories,
-        );
+    /// Installs the Debian packages for these cases, and with `rest` for the other checks.
+    fn packages(&mut self, cases: &[Case], rest: bool) -> Result<()> {
+        let mut more = Vec::from_iter(rest.then_some(&machine::SHELLCHECK));
+        if cases
+            .iter()
+            .any(|case| PACKAGING.contains(&case.name.as_str()))
+        {
+            more.extend(machine::FOR_REPOSITORIES);
+        }
+        let install = !self.options.no_install;
+        let installed = machine::ensure_packages_with(&mut self.progress, install, &more);
         match installed {
             Err(error) if self.ci || self.options.no_install => Err(error),
-            // Only live cases need the packages. They report below why they cannot run.
+            // The checks that need a package report below why they cannot run.
             Err(error) => {
                 eprintln!("{error:#}");
                 Ok(())

@@ -70,6 +70,7 @@ progress:
 
 import json
 import os
+from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
@@ -77,12 +78,13 @@ BINARIES = "/var/lib/quorate/bin"
 DIGITS = frozenset("0123456789abcdef")
 
 
-def shown_differences(differences):
+# Annotations are strings, because a host may have a Python older than 3.9.
+def shown_differences(differences: "list[str]") -> "dict[str, str]":
     """The differences as Ansible shows a diff."""
     return {"prepared": "".join("%s\n" % line for line in differences)}
 
 
-def ended(differences):
+def ended(differences: "list[str]") -> "dict[str, Any]":
     """The result of a step that was made, or stood."""
     result = {"changed": bool(differences), "differences": differences}
     if differences:
@@ -90,7 +92,7 @@ def ended(differences):
     return result
 
 
-def understood(answer, what, said):
+def understood(answer: object, what: str, said: str) -> "tuple[dict[str, Any], bool]":
     """The result that an answer of the host means, and whether the task fails. `said` is what it told people."""
     if not isinstance(answer, dict) or len(answer) != 1:
         return {"msg": "%s: the host's response is invalid: %.200r" % (what, answer)}, True
@@ -112,7 +114,7 @@ def understood(answer, what, said):
     return {"msg": "%s: expected an outcome, seen `%s`" % (what, kind)}, True
 
 
-def main():
+def main() -> None:
     module = AnsibleModule(
         argument_spec={
             "what": {"type": "str", "required": True},

@@ -79,6 +79,8 @@ impl Test<'_> {
         ];
         self.progress.build("Lints", &mut build::cargo(&lints))?;
         self.licences()?;
+        self.python()?;
+        self.shell()?;
         self.collection()
     }
 

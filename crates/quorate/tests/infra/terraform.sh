@@ -21,6 +21,7 @@ show)
 apply)
     stat -c '%a %n' "$(dirname "$last")" "$last" >> "$here/modes"
     cp "$last" "$here/applied"
+    # shellcheck source=/dev/null # each test writes its own
     . "$here/apply.sh"
     ;;
 esac
