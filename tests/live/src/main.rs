@@ -64,6 +64,7 @@ mod judge;
 mod killed;
 mod kin;
 mod leaving_node;
+mod leftovers;
 mod load;
 mod newcomer;
 mod nlb;

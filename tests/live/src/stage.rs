@@ -11,13 +11,16 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_local::System;
 use quorate_testkit::conform::{DECISIONS_FILE, Dated, Found, Happened, follow_runs};
 use serde_json::Value;
 
 pub use crate::programs::finish;
-use crate::programs::{end_gently, ending, no_longer_ending};
+use crate::{
+    leftovers::Machine,
+    programs::{end_gently, ending, no_longer_ending},
+};
 
 /// A running case.
 pub struct Stage {
@@ -95,6 +98,12 @@ pub fn perform(name: &'static str, run: fn(&mut Stage) -> Result<()>) -> Result<
     }
     if catch_unwind(AssertUnwindSafe(|| stage.replay_decisions())).is_err() {
         stage.check("decisions are replayed without a panic", false);
+    }
+    if stage.failed > 0 {
+        match stage.keep_journals(name) {
+            Ok(kept) => stage.say(&format!("the journals are kept in {}", kept.display())),
+            Err(error) => stage.say(&format!("failed to keep the journals: {error:#}")),
+        }
     }
     for name in std::mem::take(&mut stage.bare) {
         let destroyed = stage.quorate(&["local", "destroy", "--cluster", &name, "--yes"]);
@@ -282,6 +291,22 @@ impl Stage {
                 );
             }
         }
+    }
+
+    /// Copies the journals of all clusters to a directory that outlives the case. They contain no secrets, unlike the rest of the state.
+    fn keep_journals(&self, case: &str) -> Result<PathBuf> {
+        let prefix = format!("quorate-journals-{case}-");
+        let kept = tempfile::Builder::new().prefix(&prefix).tempdir()?;
+        for cluster in fs::read_dir(self.directory.join("state/quorate/clusters"))? {
+            let cluster = cluster?;
+            let runs = cluster.path().join("runs");
+            if runs.is_dir() {
+                let copy = kept.path().join(cluster.file_name());
+                let status = Command::new("cp").arg("-r").args([runs, copy]).status()?;
+                ensure!(status.success(), "`cp` ended with {status}");
+            }
+        }
+        Ok(kept.keep())
     }
 
     /// Returns the path of a cluster file. Its cluster is destroyed at the end.
@@ -486,113 +511,4 @@ pub fn said(output: &Output) -> String {
 pub fn tail(text: &str, lines: usize) -> String {
     let all: Vec<&str> = text.lines().collect();
     all[all.len().saturating_sub(lines)..].join("\n")
-}
-
-/// The state of this machine that a case must restore.
-#[derive(Debug, PartialEq, Eq)]
-struct Machine {
-    mounts: BTreeSet<String>,
-    links: BTreeSet<String>,
-    cgroups: BTreeSet<String>,
-    tables: BTreeSet<String>,
-    sysctls: BTreeSet<String>,
-    loops: BTreeSet<String>,
-    processes: BTreeSet<String>,
-}
-
-impl Machine {
-    fn look() -> Self {
-        let lines = |text: String| text.lines().map(str::to_owned).collect::<BTreeSet<_>>();
-        let run = |program: &str, arguments: &[&str]| {
-            Command::new(program)
-                .args(arguments)
-                .output()
-                .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
-                .unwrap_or_default()
-        };
-        let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let sysctls = [
-            "net/ipv4/ip_forward",
-            "fs/inotify/max_user_instances",
-            "fs/inotify/max_user_watches",
-        ]
-        .map(|name| {
-            format!(
-                "{name} {}",
-                fs::read_to_string(format!("/proc/sys/{name}"))
-                    .unwrap_or_default()
-                    .trim()
-            )
-        });
-        let links = lines(run("ip", &["-o", "link", "show"]))
-            .iter()
-            .filter_map(|line| {
-                line.split(": ")
-                    .nth(1)
-                    .map(|name| name.split('@').next().unwrap_or(name).to_owned())
-            })
-            .collect();
-        Self {
-            mounts: lines(mounts)
-                .into_iter()
-                .filter(|line| line.contains("quorate"))
-                .collect(),
-            links,
-            cgroups: cgroups(),
-            tables: lines(run("nft", &["list", "tables"])),
-            sysctls: sysctls.into(),
-            loops: lines(run(
-                "losetup",
-                &["--noheadings", "--output", "NAME,BACK-FILE"],
-            )),
-            processes: lines(run("pgrep", &["-a", "systemd-nspawn"])),
-        }
-    }
-
-    fn differences(&self, after: &Self) -> Vec<String> {
-        let mut found = Vec::new();
-        for (what, before, after) in [
-            ("mount", &self.mounts, &after.mounts),
-            ("link", &self.links, &after.links),
-            ("cgroup", &self.cgroups, &after.cgroups),
-            ("nft table", &self.tables, &after.tables),
-            ("sysctl", &self.sysctls, &after.sysctls),
-            ("loop device", &self.loops, &after.loops),
-            ("process", &self.processes, &after.processes),
-        ] {
-            found.extend(
-                after
-                    .difference(before)
-                    .map(|item| format!("left behind: {what} {item}")),
-            );
-            found.extend(
-                before
-                    .difference(after)
-                    .map(|item| format!("gone: {what} {item}")),
-            );
-        }
-        found
-    }
-}
-
-/// Control groups of Quorate, two levels deep.
-fn cgroups() -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    for controller in fs::read_dir("/sys/fs/cgroup")
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        for group in fs::read_dir(controller.path())
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
-            let path = group.path();
-            if path.is_dir() && path.to_string_lossy().contains("quorate") {
-                found.insert(path.display().to_string());
-            }
-        }
-    }
-    found
 }
