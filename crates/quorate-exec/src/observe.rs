@@ -20,7 +20,7 @@ use quorate_plan::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    check_images, pace,
+    check_images, overload, pace,
     seam::{Environment, Hosts, Infra},
     side_by_side::side_by_side,
     turns::Turns,
@@ -75,14 +75,14 @@ pub(crate) fn arriving_max(seen: &Observation) -> Duration {
 }
 
 /// Observes and plans. As long as the plan only waits, repeats this for a limited time: hosts may be booting, or an unresponsive host may have to be
-/// declared dead, for which one failed observation is not enough. After hosts have booted, their components get some time to start. `tell` receives
-/// the conditions that are awaited, and the time limit.
+/// declared dead, for which one failed observation is not enough. After hosts have booted, their components get some time to start. An overloaded
+/// cluster is observed again. `tell` receives the conditions that are awaited, and the time limit.
 pub async fn consider<H: Hosts, I: Infra>(
     world: &Environment<H, I>,
     intent: &Intent,
     tell: &mut dyn FnMut(&[Waiting], Duration),
 ) -> (Observation, Planning) {
-    let (mut seen, mut planning) = considered(world, intent, tell).await;
+    let (mut seen, mut planning) = considered(plan, world, intent, tell).await;
     check_images(&world.hosts, intent, &mut seen).await;
     if !seen.unavailable_images.is_empty() {
         planning = plan(intent, &seen);
@@ -95,7 +95,8 @@ pub async fn consider<H: Hosts, I: Infra>(
     (seen, planning)
 }
 
-async fn considered<H: Hosts, I: Infra>(
+pub(crate) async fn considered<H: Hosts, I: Infra>(
+    planner: fn(&Intent, &Observation) -> Planning,
     world: &Environment<H, I>,
     intent: &Intent,
     tell: &mut dyn FnMut(&[Waiting], Duration),
@@ -103,11 +104,14 @@ async fn considered<H: Hosts, I: Infra>(
     let began = Instant::now();
     let mut pause = pace::LOOK_PAUSE_MIN;
     let mut arrived: Option<Instant> = None;
+    let mut slow_since: Option<Instant> = None;
     let mut told: Option<(Vec<Waiting>, Instant)> = None;
     loop {
+        let asked = Instant::now();
         let mut observed = TimedObservation::look(world, intent).await;
         let seen = observed.now();
-        let planning = plan(intent, seen);
+        let is_slow = overload::gets_longer_limits(seen, asked.elapsed());
+        let planning = planner(intent, seen);
         if is_amid_election(&planning, seen) && began.elapsed() < pace::FIRST_LOOK_MAX {
             sleep(pause).await;
             pause = pace::longer(pause);
@@ -127,7 +131,14 @@ async fn considered<H: Hosts, I: Infra>(
                 let waiting = coming_up(&planning).unwrap_or_default();
                 (waiting, began, pace::FIRST_LOOK_MAX)
             }
-            (None, None) => return (seen.clone(), planning),
+            // The first observation has the normal time limits, which an overloaded cluster may never meet.
+            (None, None) => match coming_up(&planning) {
+                Some(waiting) if is_slow && !planning.refused.is_empty() => {
+                    let since = *slow_since.get_or_insert_with(Instant::now);
+                    (waiting, since, pace::FIRST_LOOK_MAX)
+                }
+                Some(_) | None => return (seen.clone(), planning),
+            },
         };
         if since.elapsed() >= at_most {
             return (seen.clone(), planning);

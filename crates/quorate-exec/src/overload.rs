@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_plan::Observation;
+use quorate_plan::{Observation, observation::EtcdView};
 use tokio::time::Instant;
 
 use crate::pace;
@@ -19,15 +19,10 @@ pub(crate) struct Overload {
 impl Overload {
     /// Records an attempt that lacked information. It shows overload if it was slow although every host responded, and etcd has committed more.
     pub(crate) fn note(&mut self, seen: &Observation, took: Duration) {
-        let members = seen
-            .etcd
-            .values()
-            .filter_map(|one| one.get().ok()?.as_ref());
-        let index = members.map(|member| member.raft_index).max();
+        let index = members(seen).map(|member| member.raft_index).max();
         let has_advanced = self.index.is_some() && index > self.index;
         self.index = self.index.max(index);
-        let all_respond = seen.hosts.values().all(|host| host.get().is_ok());
-        if has_advanced && all_respond && took >= pace::SLOW_MIN {
+        if has_advanced && is_slow(seen, took) {
             self.at = Some(Instant::now());
         }
     }
@@ -41,4 +36,19 @@ impl Overload {
             usual
         }
     }
+}
+
+/// Whether hosts extend their time limits after this observation, which they do for a slow control plane whose etcd has a leader.
+pub(crate) fn gets_longer_limits(seen: &Observation, took: Duration) -> bool {
+    is_slow(seen, took) && members(seen).any(|member| member.leader.is_some())
+}
+
+/// Whether an observation was slow although every host responded.
+fn is_slow(seen: &Observation, took: Duration) -> bool {
+    took >= pace::SLOW_MIN && seen.hosts.values().all(|host| host.get().is_ok())
+}
+
+fn members(seen: &Observation) -> impl Iterator<Item = &EtcdView> {
+    let views = seen.etcd.values();
+    views.filter_map(|one| one.get().ok()?.as_ref())
 }

@@ -427,7 +427,8 @@ fn patience(hold: &Hold, acted: bool, arriving: Duration) -> Duration {
         // Before the first action, only missing information may still appear. One failed observation is not conclusive.
         Hold::Refused(refusals) if refusals.iter().all(may_pass) => pace::FIRST_LOOK_MAX,
         Hold::Refused(_) => Duration::ZERO,
-        // An API server may be unready for a moment between the approval and the first action. That is no reason to ask the operator again.
+        // An API server may become unready between the approval and the first action. That is no reason to ask the operator again.
+        Hold::PlanChanged(change) if change.only_waits() => pace::SETTLING_MAX,
         Hold::PlanChanged(_) => pace::UNITS_MAX,
     }
 }

@@ -202,6 +202,14 @@ pub struct PlanChange {
     pub step: Option<Box<Step>>,
 }
 
+impl PlanChange {
+    /// Whether the step only waits, so that the difference may disappear by itself.
+    pub fn only_waits(&self) -> bool {
+        let step = self.step.as_ref();
+        step.is_some_and(|step| step.ensure.only_waits())
+    }
+}
+
 impl fmt::Display for PlanChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.step {

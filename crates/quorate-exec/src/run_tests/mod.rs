@@ -149,6 +149,8 @@ struct Fake {
     etcd_runs: Cell<bool>,
     /// The Raft index that it reports.
     raft_index: Cell<u64>,
+    /// The leader that it reports.
+    leader: Cell<Option<MemberId>>,
     /// Duration of a host's report.
     report_takes: Cell<Duration>,
     asked: RefCell<BTreeMap<String, u32>>,
@@ -173,6 +175,7 @@ impl Default for Fake {
             far: RefCell::default(),
             etcd_runs: Cell::default(),
             raft_index: Cell::new(1),
+            leader: Cell::default(),
             report_takes: Cell::new(Duration::from_millis(20)),
             asked: RefCell::default(),
             log: RefCell::default(),
@@ -254,6 +257,7 @@ impl Hosts for &Fake {
                 facts: self.facts.borrow()[on].clone(),
                 etcd: Seen::now(self.etcd_runs.get().then(|| EtcdView {
                     raft_index: self.raft_index.get(),
+                    leader: self.leader.get(),
                     ..etcd_view()
                 })),
                 api: Seen::now(None),

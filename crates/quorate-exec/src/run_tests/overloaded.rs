@@ -72,6 +72,95 @@ async fn a_host_that_does_not_respond_is_no_overload() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn planning_observes_a_slow_cluster_with_a_leader_again() {
+    let leader = Some(MemberId(1));
+    for (report_s, leader, missing_s, is_planned, seconds) in [
+        (3, leader, 4, true, 6..7),
+        // The first observation alone takes longer than planning waits.
+        (20, leader, 21, true, 40..41),
+        (3, leader, 600, false, 18..23),
+        // Longer limits would not help.
+        (3, None, 4, false, 3..4),
+        (1, leader, 4, false, 1..2),
+    ] {
+        let fake = Fake::default();
+        fake.etcd_runs.set(true);
+        fake.leader.set(leader);
+        fake.report_takes.set(Duration::from_secs(report_s));
+        let unknown = Seen::Unknown(Missing::no_answer("bundles", "no answer within 2 s"));
+        let slow = node("cp-2");
+        fake.facts.borrow_mut().get_mut(&slow).unwrap().bundles = unknown;
+        WHOLE.set(plan_of(vec![stage("B", vec![step("cp-2", "b")])]));
+        let planning = async {
+            let (world, begun) = (Environment::new(&fake, &fake), Instant::now());
+            let (_, planning) =
+                crate::observe::considered(planned, &world, &intent(), &mut |_, _| {}).await;
+            (planning, begun.elapsed().as_secs())
+        };
+        let recovery = async {
+            sleep(Duration::from_secs(missing_s)).await;
+            fake.take_away(&slow);
+        };
+        let ((planning, took), ()) = tokio::join!(planning, recovery);
+        assert_eq!(planning.refused.is_empty(), is_planned, "{planning:?}");
+        assert!(seconds.contains(&took), "expected {seconds:?}: {took} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
+    thread_local! {
+        /// A step that plans begin with, and until when.
+        static EXTRA: RefCell<Option<(Step, Instant)>> = const { RefCell::new(None) };
+    }
+    fn with_extra(intent: &Intent, seen: &Observation) -> Planning {
+        let mut planning = planned(intent, seen);
+        let extra = EXTRA.with_borrow(Clone::clone);
+        if let Some((step, _)) = extra.filter(|(_, until)| Instant::now() < *until) {
+            planning.plan.stages.insert(0, stage("Extra", vec![step]));
+        }
+        planning
+    }
+    let action = step("cp-2", "b");
+    let peer = quorate_plan::kubeadm::Peer {
+        name: node("cp-2"),
+        address: [10, 0, 0, 2].into(),
+    };
+    let wait = Step {
+        ensure: Ensure::Host(HostState::Serving(state::Serving { node: peer })),
+        ..action.clone()
+    };
+    for (extra, lasts_s, completes) in
+        [(&wait, 60, true), (&wait, 600, false), (&action, 60, false)]
+    {
+        let fake = Fake::default();
+        let whole = plan_of(vec![stage("A", vec![step("cp-1", "a")])]);
+        WHOLE.set(whole.clone());
+        EXTRA.set(Some((
+            extra.clone(),
+            Instant::now() + Duration::from_secs(lasts_s),
+        )));
+        let (world, stop) = (Environment::new(&fake, &fake), StopSignal::new());
+        let (intent, who, mut ignore) = (intent(), operator(), |_: Event| {});
+        let run = run_planned(
+            with_extra,
+            &whole,
+            &intent,
+            &world,
+            &who,
+            &stop,
+            &mut ignore,
+        );
+        assert_eq!(
+            run.await == Verdict::Done,
+            completes,
+            "{extra:?}, {lasts_s} s"
+        );
+        assert_eq!(fake.asked.borrow().is_empty(), !completes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_quorum_that_seems_too_small_is_observed_again() {
     thread_local! {
         /// Number of plans that are still refused.
