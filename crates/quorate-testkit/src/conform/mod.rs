@@ -305,6 +305,15 @@ impl<'a> Way<'a> {
     }
 
     fn make(&self, world: &mut World, step: &Step) {
+        let machine = match (&step.ensure, &step.on) {
+            (Ensure::Infra(infra), _) => Some(infra.node()),
+            (Ensure::Host(_), Place::Host(node)) => Some(node),
+            (Ensure::Host(_), Place::Operator) => None,
+        };
+        // A step of an earlier run may be for a machine that has left, which a constructed world does not have.
+        if machine.is_some_and(|node| !world.machines.contains_key(node)) {
+            return;
+        }
         let change = self.change_of(step).cloned();
         // A host continues a step of an earlier run before this run has claimed the fence.
         let fence = self.fence.unwrap_or_else(|| highest(world));
