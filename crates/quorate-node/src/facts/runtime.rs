@@ -344,7 +344,7 @@ fn parse_units(text: &str) -> BTreeMap<String, Unit> {
             continue;
         }
         let unit = Unit {
-            active: field("ActiveState") == "active",
+            active: matches!(field("ActiveState"), "active" | "reloading" | "refreshing"),
             enabled: field("UnitFileState") == "enabled",
             state: format!("{}/{}", field("ActiveState"), field("SubState")),
         };
@@ -369,6 +369,20 @@ mod tests {
             ("", false),
         ] {
             assert_eq!(boots(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_unit_runs_while_it_reloads() {
+        for (state, expected) in [
+            ("reloading", true),
+            ("refreshing", true),
+            ("activating", false),
+            ("deactivating", false),
+            ("failed", false),
+        ] {
+            let text = format!("Id=quorate-lb.service\nLoadState=loaded\nActiveState={state}\n");
+            assert_eq!(parse_units(&text)["quorate-lb"].active, expected, "{state}");
         }
     }
 

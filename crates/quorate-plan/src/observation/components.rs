@@ -34,7 +34,7 @@ pub struct Package {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Unit {
-    /// `ActiveState` is `active`.
+    /// Whether it runs, as `systemctl is-active` decides it: a unit that reloads does.
     pub active: bool,
     /// Whether it starts at boot.
     pub enabled: bool,
