@@ -395,8 +395,8 @@ fn terraforms_file(stage: &mut Stage, hosts: &Bare, aws: SocketAddr) -> Result<S
         }));
     }
     let mut workers = Vec::new();
-    for worker in WORKERS {
-        let instance = format!("i-0123456789abcdf{}", worker.trim_start_matches("w-"));
+    for (number, worker) in (1..).zip(WORKERS) {
+        let instance = format!("i-0123456789abcdf{number}");
         workers.push(serde_json::json!({
             "name": worker, "instance_id": instance, "address": hosts.address(worker)?, "zone": zone(),
         }));
