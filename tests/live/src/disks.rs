@@ -14,8 +14,8 @@ use crate::{
     stage::{Stage, finish, said},
 };
 
-/// Space for etcd. The file is sparse.
-const BYTES: u64 = 2 << 30;
+/// The smallest volume that the Terraform module accepts. The file is sparse.
+const BYTES: u64 = 10 << 30;
 
 /// `systemd-fsck@.service` without the device unit, which systemd does not have here. It waits for the device instead.
 const FSCK: &str = "[Unit]
