@@ -58,7 +58,14 @@ pub(crate) struct Folder {
     pub(crate) previous: Vec<FileEntry>,
     /// Whether the previous manifest, if any, still exists.
     sealed: Cell<bool>,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // A child process that another thread is starting shares the lock until it executes its program, so closing the file is not enough.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl Folder {
@@ -112,7 +119,7 @@ impl Folder {
             dir: dir.to_owned(),
             previous,
             sealed: Cell::new(true),
-            _lock: lock,
+            lock,
         })
     }
 
@@ -282,6 +289,7 @@ mod tests {
             Folder::lock(dir.path()),
             Err(FolderError::Busy(_))
         ));
+        let _inherited = first.lock.try_clone().unwrap();
         drop(first);
         Folder::lock(dir.path()).unwrap();
     }

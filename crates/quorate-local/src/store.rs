@@ -120,7 +120,14 @@ fn mounted_below(path: &Path) -> Result<Option<PathBuf>> {
 ///
 /// The lock file is never removed: otherwise two processes could lock two different files with the same name.
 #[derive(Debug)]
-pub(crate) struct Lock(#[expect(dead_code, reason = "held for its lock, which goes with it")] File);
+pub(crate) struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // A child process that another thread is starting shares the lock until it executes its program, so closing the file is not enough.
+        let _ = self.0.unlock();
+    }
+}
 
 impl Lock {
     /// Waits for an exclusive lock.

@@ -48,8 +48,14 @@ impl From<Refusal> for FenceError {
 #[derive(Debug)]
 pub(crate) struct SessionLock {
     fence: Fence,
-    // Closing the file releases the lock.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for SessionLock {
+    fn drop(&mut self) {
+        // A child process that another thread is starting shares the lock until it executes its program, so closing the file is not enough.
+        let _ = self.lock.unlock();
+    }
 }
 
 /// The fencing state of one host.
@@ -203,7 +209,7 @@ impl<'a> Fences<'a> {
         let path = self.holder(fence);
         let lock = self.open(&path)?;
         lock.lock_shared().map_err(FileError::new("lock", &path))?;
-        Ok(SessionLock { fence, _lock: lock })
+        Ok(SessionLock { fence, lock })
     }
 
     /// Whether a session currently serves the operator with that token.
