@@ -50,7 +50,7 @@ pub fn renewed(stage: &mut Stage, file: &str) -> Result<()> {
         "`quorate status` reports certificates that expire soon",
         said(&status)
             .lines()
-            .any(|line| line.contains("cp-2: ") && line.contains(" expires in "))
+            .any(|line| line.contains("cp-2: ") && line.contains(" expires within a day"))
             && !status.status.success(),
     );
     let processes = |stage: &Stage, names: &str| {
