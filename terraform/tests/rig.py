@@ -346,7 +346,7 @@ class Run:
         """Adds the programs that the guide and Quorate call to an environment. The machines do not exist, so `ssh` fails immediately."""
         programs = self.directory / "programs"
         programs.mkdir()
-        (programs / "ssh").write_text("#!/bin/sh\necho 'nobody is there' >&2\nexit 255\n")
+        (programs / "ssh").write_text("#!/bin/sh\necho 'this host is simulated' >&2\nexit 255\n")
         (programs / "ssh").chmod(0o755)
         (programs / "terraform").symlink_to(self.tools.terraform)
         (programs / "quorate").symlink_to(os.path.abspath(self.tools.quorate))
