@@ -10,6 +10,8 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
+use crate::lock::FileLock;
+
 /// Part of the name of every temporary file.
 const UNFINISHED: &str = ".quorate-new";
 
@@ -142,8 +144,9 @@ fn folder_of(path: &Path) -> &Path {
 #[derive(Debug)]
 struct Unfinished {
     path: PathBuf,
-    /// The folder. It is locked, unless another writer has locked it.
     folder: File,
+    /// The lock on the folder, unless another writer has it.
+    _lock: Option<FileLock>,
 }
 
 impl Unfinished {
@@ -154,7 +157,8 @@ impl Unfinished {
         let folder = File::open(folder_of(to))?;
         // Only the writer that has locked the folder may use the plain name, and remove a file that a killed process left there. All others use a
         // unique name.
-        if folder.try_lock().is_err() {
+        let lock = FileLock::try_exclusive(folder.try_clone()?).unwrap_or(None);
+        if lock.is_none() {
             static COUNT: AtomicU64 = AtomicU64::new(0);
             let count = COUNT.fetch_add(1, Ordering::Relaxed);
             name += &format!("-{}-{count}", process::id());
@@ -164,7 +168,11 @@ impl Unfinished {
             Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
             _ => {}
         }
-        Ok(Self { path, folder })
+        Ok(Self {
+            path,
+            folder,
+            _lock: lock,
+        })
     }
 
     fn rename(self, to: &Path) -> io::Result<()> {
@@ -177,8 +185,6 @@ impl Drop for Unfinished {
     fn drop(&mut self) {
         // After a rename, the file does not exist any more.
         let _ = fs::remove_file(&self.path);
-        // Closing is not enough: a child process that another thread is just starting shares the lock until it runs its program.
-        let _ = self.folder.unlock();
     }
 }
 

@@ -2,12 +2,14 @@
 //!
 //! - [`escape`] makes untrusted text safe for terminals, logs and messages.
 //! - [`file`] writes files that are either complete or absent, also after a power loss.
+//! - [`lock`] locks files.
 //! - [`releases`] has everything that depends on the version of Kubernetes or etcd.
 //! - [`sha256`] computes digests.
 //! - [`utc`] reads the clock, and converts times to text and back.
 
 pub mod escape;
 pub mod file;
+pub mod lock;
 pub mod releases;
 pub mod sha256;
 pub mod utc;

@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use quorate_base::file;
+use quorate_base::{file, lock::FileLock};
 use tempfile::TempDir;
 use thiserror::Error;
 
@@ -58,14 +58,7 @@ pub(crate) struct Folder {
     pub(crate) previous: Vec<FileEntry>,
     /// Whether the previous manifest, if any, still exists.
     sealed: Cell<bool>,
-    lock: File,
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // A child process that another thread is starting shares the lock until it executes its program, so closing the file is not enough.
-        let _ = self.lock.unlock();
-    }
+    _lock: FileLock,
 }
 
 impl Folder {
@@ -76,11 +69,8 @@ impl Folder {
     pub(crate) fn lock(dir: &Path) -> Result<Self, FolderError> {
         fs::create_dir_all(dir).map_err(at("create", dir))?;
         let lock = File::open(dir).map_err(at("open", dir))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(fs::TryLockError::WouldBlock) => return Err(FolderError::Busy(dir.to_owned())),
-            Err(fs::TryLockError::Error(err)) => return Err(at("lock", dir)(err)),
-        }
+        let lock = FileLock::try_exclusive(lock).map_err(at("lock", dir))?;
+        let lock = lock.ok_or_else(|| FolderError::Busy(dir.to_owned()))?;
         let mut ours = false;
         let mut others = false;
         for entry in fs::read_dir(dir).map_err(at("list", dir))? {
@@ -119,7 +109,7 @@ impl Folder {
             dir: dir.to_owned(),
             previous,
             sealed: Cell::new(true),
-            lock,
+            _lock: lock,
         })
     }
 
@@ -289,7 +279,6 @@ mod tests {
             Folder::lock(dir.path()),
             Err(FolderError::Busy(_))
         ));
-        let _inherited = first.lock.try_clone().unwrap();
         drop(first);
         Folder::lock(dir.path()).unwrap();
     }

@@ -10,6 +10,7 @@ mod bridge;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use quorate_base::lock::FileLock;
 use serde::{Deserialize, Serialize};
 
 use crate::base::Base;
@@ -22,7 +23,7 @@ use crate::names::{BridgeName, ClusterKey, ClusterName, HostName};
 use crate::spec::{HostSpec, Uplink, data_dir_name};
 use crate::ssh::{self, SshAccess};
 use crate::status::{HostStatus, Power};
-use crate::store::{self, Lock};
+use crate::store;
 use crate::subnet::Subnet;
 use crate::system::System;
 use crate::{prepare, process, requirements};
@@ -90,16 +91,22 @@ impl Home {
     }
 
     /// Locks the cluster for all other commands.
-    fn lock(&self) -> Result<Lock> {
-        let lock = Lock::exclusive(&cluster_lock(&self.root, &self.record.name))?;
+    fn lock(&self) -> Result<FileLock> {
+        let lock = store::lock(
+            &cluster_lock(&self.root, &self.record.name),
+            FileLock::exclusive,
+        )?;
         self.still_there().map(|()| lock)
     }
 
     /// Locks this host for other commands, and prevents the removal of the cluster.
-    fn lock_host(&self, host: &HostName) -> Result<(Lock, Lock)> {
-        let shared = Lock::shared(&cluster_lock(&self.root, &self.record.name))?;
+    fn lock_host(&self, host: &HostName) -> Result<(FileLock, FileLock)> {
+        let shared = store::lock(
+            &cluster_lock(&self.root, &self.record.name),
+            FileLock::shared,
+        )?;
         let file = format!("{}.host.{host}", self.record.name);
-        let alone = Lock::exclusive(&self.root.join("locks").join(file))?;
+        let alone = store::lock(&self.root.join("locks").join(file), FileLock::exclusive)?;
         self.still_there().map(|()| (shared, alone))
     }
 
@@ -210,9 +217,9 @@ impl Home {
     }
 
     /// Protects changes to the set of hosts.
-    fn lock_names(&self) -> Result<Lock> {
+    fn lock_names(&self) -> Result<FileLock> {
         let file = format!("{}.names", self.record.name);
-        Lock::exclusive(&self.root.join("locks").join(file))
+        store::lock(&self.root.join("locks").join(file), FileLock::exclusive)
     }
 
     /// Writes `known_hosts` from the keys of the hosts that exist.

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use quorate_base::lock::FileLock;
+
 use crate::base::{self, Base, BaseProgress};
 use crate::cgroup::Cgroups;
 use crate::cluster::{Cluster, blocking};
@@ -17,7 +19,7 @@ use crate::openings;
 use crate::requirements;
 use crate::spec::{ClusterSpec, check_path};
 use crate::status::HostStatus;
-use crate::store::{self, Lock};
+use crate::store;
 use crate::{ssh, subnet::Subnet, system::System};
 
 /// The default state directory.
@@ -223,7 +225,7 @@ impl Local {
         self.check()?;
         check_path(base.path())?;
         store::private_dir(&self.root)?;
-        let _lock = Lock::exclusive(&cluster_lock(&self.root, &spec.name))?;
+        let _lock = store::lock(&cluster_lock(&self.root, &spec.name), FileLock::exclusive)?;
         let dir = cluster_dir(&self.root, &spec.name);
         let record = match self.record(&spec.name)? {
             Some(record) => {
@@ -388,7 +390,7 @@ impl Local {
 
     fn destroy_now(&self, name: &ClusterName) -> Result<Destroyed> {
         requirements::root()?;
-        let _lock = Lock::exclusive(&cluster_lock(&self.root, name))?;
+        let _lock = store::lock(&cluster_lock(&self.root, name), FileLock::exclusive)?;
         let dir = cluster_dir(&self.root, name);
         let gone = dir.with_file_name(format!(".gone-{name}"));
         let claim = Registry::open()?

@@ -1,6 +1,7 @@
 //! Atomic file writes (write a temporary file, sync, rename), and locks between commands.
 
 use std::fs::{self, File, OpenOptions};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -116,61 +117,26 @@ fn mounted_below(path: &Path) -> Result<Option<PathBuf>> {
     Ok(mounted.into_iter().find(|at| at.starts_with(path)))
 }
 
-/// A lock between processes and threads. It is released when it is dropped or when the process ends for any reason.
-///
-/// The lock file is never removed: otherwise two processes could lock two different files with the same name.
-#[derive(Debug)]
-pub(crate) struct Lock(File);
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        // A child process that another thread is starting shares the lock until it executes its program, so closing the file is not enough.
-        let _ = self.0.unlock();
+/// Takes a lock with one of the functions of [`quorate_base::lock::FileLock`]. Creates the file and its directory if they do not exist.
+pub(crate) fn lock<T>(path: &Path, take: fn(File) -> io::Result<T>) -> Result<T> {
+    if let Some(parent) = path.parent() {
+        private_dir(parent)?;
     }
-}
-
-impl Lock {
-    /// Waits for an exclusive lock.
-    pub(crate) fn exclusive(path: &Path) -> Result<Lock> {
-        let file = Lock::open(path)?;
-        file.lock().during("lock", path)?;
-        Ok(Lock(file))
-    }
-
-    /// Waits for a shared lock, which excludes only exclusive ones.
-    pub(crate) fn shared(path: &Path) -> Result<Lock> {
-        let file = Lock::open(path)?;
-        file.lock_shared().during("lock", path)?;
-        Ok(Lock(file))
-    }
-
-    /// Takes an exclusive lock if the file is not locked.
-    pub(crate) fn try_exclusive(path: &Path) -> Result<Option<Lock>> {
-        let file = Lock::open(path)?;
-        match file.try_lock() {
-            Ok(()) => Ok(Some(Lock(file))),
-            Err(std::fs::TryLockError::WouldBlock) => Ok(None),
-            Err(std::fs::TryLockError::Error(err)) => Err(err).during("lock", path),
-        }
-    }
-
-    fn open(path: &Path) -> Result<File> {
-        if let Some(parent) = path.parent() {
-            private_dir(parent)?;
-        }
-        OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .mode(0o600)
-            .open(path)
-            .during("open", path)
-    }
+    let file = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .mode(0o600)
+        .open(path)
+        .during("open", path)?;
+    take(file).during("lock", path)
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
+
+    use quorate_base::lock::FileLock;
 
     use super::*;
 
@@ -202,14 +168,11 @@ mod tests {
     }
 
     #[test]
-    fn locks_keep_out_and_let_in_again() {
+    fn a_lock_creates_its_directory() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("locks/a");
-        let held = Lock::exclusive(&path).expect("free");
-        assert!(Lock::try_exclusive(&path).expect("no I/O error").is_none());
-        drop(held);
-        let _one = Lock::shared(&path).expect("free");
-        let _two = Lock::shared(&path).expect("shared");
-        assert!(Lock::try_exclusive(&path).expect("no I/O error").is_none());
+        let _held = lock(&path, FileLock::exclusive).expect("free");
+        let second = lock(&path, FileLock::try_exclusive);
+        assert!(second.expect("no I/O error").is_none());
     }
 }

@@ -10,6 +10,7 @@ use std::{
     path::PathBuf,
 };
 
+use quorate_base::lock::FileLock;
 use quorate_plan::{
     Claim, Fence, NodeName, Refusal,
     observation::{Fencing, HostMark},
@@ -48,14 +49,7 @@ impl From<Refusal> for FenceError {
 #[derive(Debug)]
 pub(crate) struct SessionLock {
     fence: Fence,
-    lock: File,
-}
-
-impl Drop for SessionLock {
-    fn drop(&mut self) {
-        // A child process that another thread is starting shares the lock until it executes its program, so closing the file is not enough.
-        let _ = self.lock.unlock();
-    }
+    _lock: FileLock,
 }
 
 /// The fencing state of one host.
@@ -207,9 +201,8 @@ impl<'a> Fences<'a> {
     /// Marks this session as one that serves the operator with that token.
     pub(crate) fn hold(&self, fence: Fence) -> Result<SessionLock, FileError> {
         let path = self.holder(fence);
-        let lock = self.open(&path)?;
-        lock.lock_shared().map_err(FileError::new("lock", &path))?;
-        Ok(SessionLock { fence, lock })
+        let lock = FileLock::shared(self.open(&path)?).map_err(FileError::new("lock", &path))?;
+        Ok(SessionLock { fence, _lock: lock })
     }
 
     /// Whether a session currently serves the operator with that token.
@@ -219,11 +212,8 @@ impl<'a> Fences<'a> {
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(false),
             result => result.map_err(FileError::new("read", &path))?,
         };
-        match file.try_lock() {
-            Ok(()) => Ok(false),
-            Err(fs::TryLockError::WouldBlock) => Ok(true),
-            Err(fs::TryLockError::Error(err)) => Err(FileError::new("lock", &path)(err)),
-        }
+        let lock = FileLock::try_exclusive(file).map_err(FileError::new("lock", &path))?;
+        Ok(lock.is_none())
     }
 
     fn holder(&self, fence: Fence) -> PathBuf {
@@ -248,11 +238,9 @@ impl<'a> Fences<'a> {
     }
 
     /// Takes the lock with which only one session at a time reads and replaces the file.
-    fn alone(&self) -> Result<File, FileError> {
+    fn alone(&self) -> Result<FileLock, FileError> {
         let path = self.paths.run("fence-lock");
-        let lock = self.open(&path)?;
-        lock.lock().map_err(FileError::new("lock", &path))?;
-        Ok(lock)
+        FileLock::exclusive(self.open(&path)?).map_err(FileError::new("lock", &path))
     }
 
     fn open(&self, path: &std::path::Path) -> Result<File, FileError> {

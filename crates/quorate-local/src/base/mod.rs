@@ -6,6 +6,7 @@ mod debootstrap;
 
 use std::path::{Path, PathBuf};
 
+use quorate_base::lock::FileLock;
 use quorate_base::sha256::{Digest, Sha256};
 use serde::{Deserialize, Serialize};
 
@@ -150,7 +151,7 @@ pub(crate) fn ensure(
         System::Debian12 => "base".to_owned(),
         _ => format!("base-{id}"),
     });
-    let _lock = match store::Lock::try_exclusive(&lock_file)? {
+    let _lock = match store::lock(&lock_file, FileLock::try_exclusive)? {
         Some(lock) => lock,
         None => {
             report(BaseProgress {
@@ -158,7 +159,7 @@ pub(crate) fn ensure(
                 percent: 0,
                 item: String::new(),
             });
-            store::Lock::exclusive(&lock_file)?
+            store::lock(&lock_file, FileLock::exclusive)?
         }
     };
     if path.join("base.json").exists() {

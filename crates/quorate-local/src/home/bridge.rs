@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use quorate_base::lock::FileLock;
+
 use super::{Home, Record};
 use crate::cuts::{self, Cut, Side};
 use crate::error::Result;
 use crate::machine::network::{self, Owner};
 use crate::machine::registry::{Claim, Registry};
 use crate::openings::{self, Opening};
-use crate::store::{self, Lock};
+use crate::store;
 
 impl Home {
     fn claim(&self) -> Claim {
@@ -62,12 +64,13 @@ impl Home {
         network::ensure_bridge(key, bridge, *subnet)
     }
 
-    fn lock_cuts(&self) -> Result<Lock> {
-        Lock::exclusive(
+    fn lock_cuts(&self) -> Result<FileLock> {
+        store::lock(
             &self
                 .root
                 .join("locks")
                 .join(format!("{}.cuts", self.record.name)),
+            FileLock::exclusive,
         )
     }
 

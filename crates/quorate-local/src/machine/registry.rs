@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_base::lock::FileLock;
 use serde::{Deserialize, Serialize};
 
 use super::network::{self, Owner};
@@ -15,7 +16,7 @@ use super::settings::{self, Change, Restored};
 use crate::error::{During, Error, Result};
 use crate::names::{BridgeName, ClusterKey, ClusterName};
 use crate::spec::Uplink;
-use crate::store::{self, Lock};
+use crate::store;
 use crate::subnet::Subnet;
 
 /// The directory of the registry. All state directories must use the same one.
@@ -43,7 +44,7 @@ struct Content {
 pub(crate) struct Registry {
     file: PathBuf,
     content: Content,
-    _lock: Lock,
+    _lock: FileLock,
 }
 
 impl Registry {
@@ -58,7 +59,7 @@ impl Registry {
     }
 
     fn open_in(dir: &Path, boot: String) -> Result<Registry> {
-        let lock = Lock::exclusive(&dir.join("lock"))?;
+        let lock = store::lock(&dir.join("lock"), FileLock::exclusive)?;
         let file = dir.join("registry.json");
         let content = store::read_json::<Content>(&file)?.filter(|content| content.boot == boot);
         let content = content.unwrap_or(Content {

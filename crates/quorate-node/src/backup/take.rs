@@ -4,13 +4,14 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::Write,
+    io::{self, Write},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use quorate_backup::{archive, keys};
+use quorate_base::lock::FileLock;
 use quorate_etcd::{Client, HashKv};
 use quorate_plan::{
     ClusterName, NodeName,
@@ -53,16 +54,17 @@ pub(crate) enum Origin {
 /// A private folder for one process at a time. It contains Secrets in plaintext, so it is removed before and after its use.
 pub(crate) struct WorkFolder {
     pub(super) path: PathBuf,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl WorkFolder {
     pub(super) fn new(paths: &Paths, name: &str, say: &dyn Fn(&str)) -> Result<Self, FileError> {
-        let (path, lock) = Self::lock_file(paths, name)?;
-        if lock.try_lock().is_err() {
+        let lock = if let Some(lock) = Self::lock(paths, name, FileLock::try_exclusive)? {
+            lock
+        } else {
             say("waiting for another backup on this node");
-            lock.lock().map_err(FileError::new("lock", &path))?;
-        }
+            Self::lock(paths, name, FileLock::exclusive)?
+        };
         let path = paths.state(name);
         removal::remove_folder(&path)?;
         durable::private_folder(&path)?;
@@ -71,18 +73,17 @@ impl WorkFolder {
 
     /// Removes what a killed process has left. A process that holds the lock has done that itself.
     pub(super) fn remove_unused(paths: &Paths, name: &str) -> Result<(), FileError> {
-        let (_, lock) = Self::lock_file(paths, name)?;
-        if lock.try_lock().is_ok() {
+        if let Some(_lock) = Self::lock(paths, name, FileLock::try_exclusive)? {
             removal::remove_folder(&paths.state(name))?;
         }
         Ok(())
     }
 
-    fn lock_file(paths: &Paths, name: &str) -> Result<(PathBuf, File), FileError> {
+    fn lock<T>(paths: &Paths, name: &str, take: fn(File) -> io::Result<T>) -> Result<T, FileError> {
         durable::private_folder(&paths.run(""))?;
         let path = paths.run(&format!("{name}.lock"));
-        let lock = File::create(&path).map_err(FileError::new("open", &path))?;
-        Ok((path, lock))
+        let file = File::create(&path).map_err(FileError::new("open", &path))?;
+        take(file).map_err(FileError::new("lock", &path))
     }
 }
 
