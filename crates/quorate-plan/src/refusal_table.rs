@@ -346,7 +346,7 @@ macro_rules! refusal_table {
         "the etcd database on {node}, which remains a member, uses {} of {} MiB, {percent_max} % are allowed",
         bytes >> 20, quota >> 20;
 
-    /// The disk of a remaining member is nearly full.
+    /// The disk of a remaining member is nearly full, or that of the node that becomes the second voter.
     DiskFull = "disk-full", accepted {
         /// The member's host.
         node: NodeName,
@@ -355,7 +355,7 @@ macro_rules! refusal_table {
         /// Needed space in bytes.
         needed: u64,
     } =>
-        "{node}, which remains a member, has {} MiB of free disk space, {} MiB are needed",
+        "{node} has {} MiB of free disk space for etcd, {} MiB are needed",
         free >> 20, needed >> 20;
 
     /// The disk of a remaining member is too slow for etcd.

@@ -25,6 +25,14 @@ pub(super) fn judge_add(
 ) -> Result<(), Refusal> {
     let own = joining_member(seen, node, quorum)?;
     judge_adding(seen, node, own, quorum, accepted)?;
+    // A second voter with a full disk would hold back the third, and two voters tolerate no failure.
+    if own.is_none()
+        && quorum.voter_count() == 1
+        && let Some(full) = remaining::disk_full(node, seen.host(node)?)
+        && !full.accepted(accepted)
+    {
+        return Err(full);
+    }
     like_the_control_plane_nodes(seen, node, accepted)
 }
 

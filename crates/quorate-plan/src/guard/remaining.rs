@@ -117,15 +117,7 @@ fn findings(
         });
     }
     found.extend(near_quota(&node(), view).filter(|_| !third));
-    if let Some(free) = facts.and_then(free_for_etcd)
-        && free < DISK_FREE_MIN
-    {
-        found.push(Refusal::DiskFull {
-            node: node(),
-            free,
-            needed: DISK_FREE_MIN,
-        });
-    }
+    found.extend(facts.and_then(|facts| disk_full(&node(), facts)));
     // Without etcd's metrics the speed of the disk is unknown. That alone must not prevent the repair of a cluster.
     if let Ok(p99_ms) = view.fsync_p99_ms.get()
         && *p99_ms > FSYNC_P99_MS_MAX
@@ -156,6 +148,16 @@ pub(crate) fn near_quota(node: &NodeName, view: &EtcdView) -> Option<Refusal> {
         bytes,
         quota,
         percent_max: QUOTA_PERCENT_MAX,
+    })
+}
+
+/// The refusal for a disk that has less than [`DISK_FREE_MIN`] free for etcd.
+pub(super) fn disk_full(node: &NodeName, facts: &HostFacts) -> Option<Refusal> {
+    let free = free_for_etcd(facts).filter(|free| *free < DISK_FREE_MIN)?;
+    Some(Refusal::DiskFull {
+        node: node.clone(),
+        free,
+        needed: DISK_FREE_MIN,
     })
 }
 

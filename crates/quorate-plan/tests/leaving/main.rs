@@ -178,7 +178,7 @@ fn who_remains_is_judged() {
         ),
         (
             "disk-full",
-            "d, which remains a member, has 100 MiB of free disk space, 2048 MiB are needed",
+            "d has 100 MiB of free disk space for etcd, 2048 MiB are needed",
             |seen, name| {
                 let facts = facts(seen, name);
                 let Seen::Known { value, .. } = &mut facts.machine else {
@@ -189,7 +189,7 @@ fn who_remains_is_judged() {
         ),
         (
             "disk-full",
-            "d, which remains a member, has 100 MiB of free disk space, 2048 MiB are needed",
+            "d has 100 MiB of free disk space for etcd, 2048 MiB are needed",
             |seen, name| facts(seen, name).etcd_free_bytes = Seen::now(Some(100 << 20)),
         ),
         (
@@ -227,6 +227,24 @@ fn who_remains_is_judged() {
             assert_eq!(says(&there, &remove("e", None), &[&other]), refused);
         }
     }
+}
+
+#[test]
+fn the_second_voter_needs_the_space_that_the_third_asks_of_it() {
+    let add = Change::AddVoter { node: node("b") };
+    let says = |members: &str, accepted: &[&str]| {
+        let mut there = seen(members);
+        facts(&mut there, "b").etcd_free_bytes = Seen::now(Some(1900 << 20));
+        says(&there, &add, accepted)
+    };
+    assert_eq!(
+        says("a+ b.", &[]),
+        "disk-full: b has 1900 MiB of free disk space for etcd, 2048 MiB are needed"
+    );
+    assert_eq!(says("a+ b.", &["disk-full=b"]), "allowed");
+    // A join that has begun is finished, and the third voter is never held back by its own disk.
+    assert_eq!(says("a+ b+learner", &[]), "allowed");
+    assert_eq!(says("a+ c+ b.", &[]), "allowed");
 }
 
 /// Two voters tolerate no failure, so only a risk of data loss holds back the third. Other problems are reported.
