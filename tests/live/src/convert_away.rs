@@ -20,8 +20,8 @@ use crate::{
     bring_up::healthy,
     conversion::{CONTROL_PLANE, api, cluster_file, endpoint, trusted},
     foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
+    journals,
     judge::{listings, members, same},
-    killed::journals_tell,
     stage::{Stage, said, tail},
 };
 
@@ -237,7 +237,7 @@ fn begun(stage: &Stage, verb: &[&str]) -> Result<Child> {
         .stderr(log)
         .spawn()?;
     let until = Instant::now() + BEGUN_MAX;
-    while !journals_tell(stage, &BEGUN) {
+    while !journals::tell(stage, &BEGUN) {
         let ended = child.try_wait()?;
         if ended.is_some() || Instant::now() > until {
             let _it_may_have_ended = child.kill();

@@ -2,9 +2,8 @@
 //! cluster equals that of an undisturbed run.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs,
-    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -14,7 +13,7 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::{bare::Bare, bring_up, judge::members, stage::Stage};
+use crate::{bare::Bare, bring_up, journals::Tail, judge::members, stage::Stage};
 
 /// Kills before the case fails. A plan has about fifty steps, and a run that is killed before its first change makes no progress.
 const KILLS_MAX: usize = 200;
@@ -49,13 +48,6 @@ impl Place {
             times,
             after_max: Duration::ZERO,
         }
-    }
-
-    fn is_in(&self, journal: &str) -> bool {
-        let met = journal
-            .lines()
-            .filter(|line| self.words.iter().all(|word| line.contains(word)));
-        met.count() >= self.times
     }
 }
 
@@ -151,7 +143,11 @@ pub enum Ended {
 
 /// Runs a command and kills it once its journal has reached this point.
 pub fn run_until(stage: &Stage, verb: &[&str], place: &Place) -> Result<Ended> {
-    run_until_journal(stage, verb, place.after_max, |journal| place.is_in(journal))
+    let mut times = 0;
+    run_until_line(stage, verb, place.after_max, |line| {
+        times += usize::from(place.words.iter().all(|word| line.contains(word)));
+        times >= place.times
+    })
 }
 
 /// Runs a command repeatedly, until a run completes. Each run is killed when it starts a step at which no run was killed before. Returns these
@@ -160,8 +156,8 @@ pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(Strin
     let mut killed: BTreeSet<(String, String, String)> = BTreeSet::new();
     loop {
         let mut met = None;
-        let ended = run_until_journal(stage, verb, Duration::ZERO, |journal| {
-            met = started_steps(journal).find(|step| !killed.contains(step));
+        let ended = run_until_line(stage, verb, Duration::ZERO, |line| {
+            met = started_step(line).filter(|step| !killed.contains(step));
             met.is_some()
         })?;
         if let Ended::ByItself(code) = ended {
@@ -180,29 +176,27 @@ pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(Strin
     }
 }
 
-/// The host, the end state and the node that it is about, of each step that a run has started. The journal's last line may be incomplete.
-fn started_steps(journal: &str) -> impl Iterator<Item = (String, String, String)> {
-    let started = journal
-        .lines()
-        .filter(|line| line.contains("\"stepStarted\""));
-    started.filter_map(|line| {
-        let entry: serde_json::Value = serde_json::from_str(line).ok()?;
-        let step = &entry["event"]["step"];
-        let host = step["on"]["host"].as_str()?;
-        let (state, fields) = step["ensure"]["host"].as_object()?.iter().next()?;
-        let about = format!("{}{}", fields["node"], fields["backend"]);
-        Some((host.to_owned(), state.clone(), about))
-    })
+/// If this line of a journal starts a step: its host, its end state and the node that it is about.
+fn started_step(line: &str) -> Option<(String, String, String)> {
+    if !line.contains("\"stepStarted\"") {
+        return None;
+    }
+    let entry: serde_json::Value = serde_json::from_str(line).ok()?;
+    let step = &entry["event"]["step"];
+    let host = step["on"]["host"].as_str()?;
+    let (state, fields) = step["ensure"]["host"].as_object()?.iter().next()?;
+    let about = format!("{}{}", fields["node"], fields["backend"]);
+    Some((host.to_owned(), state.clone(), about))
 }
 
-/// Runs a command and kills it at most `after_max` after its journal has met the condition.
-fn run_until_journal(
+/// Runs a command and kills it at most `after_max` after a line of its journal has met the condition.
+fn run_until_line(
     stage: &Stage,
     verb: &[&str],
     after_max: Duration,
     mut is_met: impl FnMut(&str) -> bool,
 ) -> Result<Ended> {
-    let before = journals(stage);
+    let mut tail = Tail::start(&stage.directory);
     let log = fs::File::create(stage.directory.join("killed.log"))?;
     let mut child = stage
         .command(verb)
@@ -210,7 +204,6 @@ fn run_until_journal(
         .stderr(log)
         .spawn()?;
     let began = Instant::now();
-    let mut sizes = BTreeMap::new();
     loop {
         if let Some(status) = child.try_wait()? {
             if !status.success() {
@@ -220,17 +213,8 @@ fn run_until_journal(
             }
             return Ok(Ended::ByItself(status.code()));
         }
-        let mut fresh = journals(stage)
-            .into_iter()
-            .filter(|journal| !before.contains(journal));
-        // Parsing an unchanged journal at every look would take a processor from the hosts.
-        let met = |journal: &PathBuf| {
-            let size = fs::metadata(journal).map_or(0, |about| about.len());
-            sizes.insert(journal.clone(), size) != Some(size)
-                && fs::read_to_string(journal).is_ok_and(|text| is_met(&text))
-        };
-        if let Some(journal) = fresh.find(met) {
-            until_another_stands(&journal, after_max);
+        if tail.lines()?.iter().any(|line| is_met(line)) {
+            until_another_stands(&mut tail, after_max)?;
             kill(Pid::from_raw(child.id() as i32), Signal::SIGKILL)?;
             child.wait()?;
             return Ok(Ended::Killed);
@@ -250,15 +234,13 @@ fn run_until_journal(
 }
 
 /// Waits until the journal reports another completed step, at most for this time.
-fn until_another_stands(journal: &Path, after_max: Duration) {
-    let line_count = || {
-        let text = fs::read_to_string(journal).unwrap_or_default();
-        text.matches("\"stepStands\"").count()
-    };
-    let (began, before) = (Instant::now(), line_count());
-    while began.elapsed() < after_max && line_count() == before {
+fn until_another_stands(tail: &mut Tail, after_max: Duration) -> Result<()> {
+    let began = Instant::now();
+    let stands = |line: &String| line.contains("\"stepStands\"");
+    while began.elapsed() < after_max && !tail.lines()?.iter().any(stands) {
         std::thread::sleep(LOOK_PAUSE);
     }
+    Ok(())
 }
 
 /// Runs a command and kills it as soon as etcd has a learner.
@@ -290,28 +272,4 @@ pub fn when_learner(stage: &Stage, hosts: &Bare, verb: &[&str]) -> Result<()> {
     child.wait()?;
     stage.say("it was killed while its join was half way");
     Ok(())
-}
-
-/// Whether a line in any of this operator's journals contains all these words.
-pub fn journals_tell(stage: &Stage, words: &[&str]) -> bool {
-    let tells = |line: &str| words.iter().all(|word| line.contains(word));
-    journals(stage)
-        .iter()
-        .any(|journal| fs::read_to_string(journal).is_ok_and(|text| text.lines().any(tells)))
-}
-
-fn journals(stage: &Stage) -> BTreeSet<PathBuf> {
-    let mut found = BTreeSet::new();
-    let mut left = vec![stage.directory.join("state")];
-    while let Some(directory) = left.pop() {
-        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
-            let path = entry.path();
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                left.push(path);
-            } else if path.file_name().is_some_and(|name| name == "events.jsonl") {
-                found.insert(path);
-            }
-        }
-    }
-    found
 }

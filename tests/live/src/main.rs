@@ -60,6 +60,7 @@ mod guard;
 mod host_state;
 mod images;
 mod initial_members;
+mod journals;
 mod judge;
 mod killed;
 mod kin;
