@@ -325,6 +325,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut told: Option<(String, Instant)> = None;
         let mut overload = Overload::default();
+        let mut longest = Duration::ZERO;
         loop {
             let began = Instant::now();
             // An observation may wait for an unresponsive host for longer than an operator waits after Ctrl-C.
@@ -347,10 +348,14 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                 }
                 Err(hold) => hold,
             };
+            let mut usual = patience(&hold, self.acted.get(), arriving_max(seen));
+            longest = longest.max(usual.min(pace::SETTLING_MAX));
+            // An observation that lacks information says nothing about what the run was waiting for, so it does not shorten that wait.
             if matches!(&hold, Hold::Refused(refusals) if refusals.iter().all(is_missing)) {
                 overload.note(seen, began.elapsed());
+                usual = usual.max(longest);
             }
-            let patience = overload.patience(patience(&hold, self.acted.get(), arriving_max(seen)));
+            let patience = overload.patience(usual);
             if since.elapsed() >= patience || self.stop.asked() >= Stop::BeforeNextEffect {
                 return Err(ended(hold));
             }

@@ -112,12 +112,17 @@ async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
     thread_local! {
         /// A step that plans begin with, and until when.
         static EXTRA: RefCell<Option<(Step, Instant)>> = const { RefCell::new(None) };
+        /// Until when information is missing after that.
+        static MISSING_UNTIL: RefCell<Option<Instant>> = const { RefCell::new(None) };
     }
     fn with_extra(intent: &Intent, seen: &Observation) -> Planning {
         let mut planning = planned(intent, seen);
         let extra = EXTRA.with_borrow(Clone::clone);
         if let Some((step, _)) = extra.filter(|(_, until)| Instant::now() < *until) {
             planning.plan.stages.insert(0, stage("Extra", vec![step]));
+        } else if MISSING_UNTIL.with_borrow(|until| Some(Instant::now()) < *until) {
+            let missing = Missing::no_answer("workloads", "no answer within 10 s");
+            planning.refused.push(missing.into());
         }
         planning
     }
@@ -130,9 +135,18 @@ async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
         ensure: Ensure::Host(HostState::Serving(state::Serving { node: peer })),
         ..action.clone()
     };
-    for (extra, lasts_s, completes) in
-        [(&wait, 60, true), (&wait, 600, false), (&action, 60, false)]
-    {
+    for (extra, lasts_s, missing_s, completes) in [
+        (&wait, 60, 0, true),
+        (&wait, 600, 0, false),
+        (&action, 60, 0, false),
+        // The API server that the run waits for stops responding.
+        (&wait, 5, 55, true),
+        (&wait, 5, 600, false),
+        (&action, 5, 55, false),
+    ] {
+        MISSING_UNTIL.set(Some(
+            Instant::now() + Duration::from_secs(lasts_s + missing_s),
+        ));
         let fake = Fake::default();
         let whole = plan_of(vec![stage("A", vec![step("cp-1", "a")])]);
         WHOLE.set(whole.clone());
@@ -154,7 +168,7 @@ async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
         assert_eq!(
             run.await == Verdict::Done,
             completes,
-            "{extra:?}, {lasts_s} s"
+            "{extra:?}, {lasts_s} s, then {missing_s} s"
         );
         assert_eq!(fake.asked.borrow().is_empty(), !completes);
     }
