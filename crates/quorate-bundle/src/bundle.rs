@@ -149,12 +149,6 @@ impl Bundle {
             .map(|file| (file.path.file_name(), file.path.under(&self.dir)))
     }
 
-    /// Every CNI plugin, with name and path.
-    pub fn cni_plugins(&self) -> impl Iterator<Item = (&str, PathBuf)> {
-        self.with_role(Role::CniPlugin)
-            .map(|file| (file.path.file_name(), file.path.under(&self.dir)))
-    }
-
     /// Every image archive, in the order in which a control plane needs them.
     pub fn images(&self) -> impl Iterator<Item = BundleImage> {
         ImageRole::ALL
@@ -173,15 +167,6 @@ impl Bundle {
             reference: reference.clone(),
             archive: file.path.under(&self.dir),
         })
-    }
-
-    /// The tag of an image, for kubeadm's `imageTag` fields.
-    pub fn image_tag(&self, role: ImageRole) -> Option<&str> {
-        self.manifest
-            .images
-            .get(&role)?
-            .rsplit_once(':')
-            .map(|(_, tag)| tag)
     }
 
     /// Flannel's Kubernetes objects for this pod network, as YAML.
@@ -381,13 +366,6 @@ mod tests {
             Some(dir.path().join("bin/kubeadm"))
         );
         assert_eq!(bundle.binary("bridge"), None);
-        assert_eq!(
-            bundle
-                .cni_plugins()
-                .map(|(name, _)| name)
-                .collect::<Vec<_>>(),
-            ["bridge"]
-        );
         let pause = bundle.image(ImageRole::Pause).unwrap();
         assert_eq!(
             (pause.reference.as_str(), pause.archive),
@@ -396,7 +374,6 @@ mod tests {
                 dir.path().join("images/pause.tar")
             )
         );
-        assert_eq!(bundle.image_tag(ImageRole::Pause), Some("3.10.1"));
         assert_eq!(bundle.images().count(), 1);
         assert!(
             bundle

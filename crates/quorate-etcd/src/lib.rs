@@ -25,4 +25,4 @@ pub use id::{ClusterId, IdParseError, MemberId};
 pub use kv::{Entries, KeyValue};
 pub use lease::LeaseId;
 pub use maintenance::{Alarm, AlarmKind, HashKv, Status};
-pub use snapshot::{Snapshot, SnapshotSum, SnapshotWriteError};
+pub use snapshot::{Snapshot, SnapshotSum};

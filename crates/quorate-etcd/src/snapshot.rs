@@ -4,7 +4,6 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_base::sha256::{Digest, Sha256};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
 use crate::wire;
@@ -18,8 +17,8 @@ const SUM_LEN: usize = 32;
 /// etcd's database consists of whole sectors of 512 bytes. After subtracting the hash, a valid snapshot has a multiple of that.
 const SECTOR: u64 = 512;
 
-/// A snapshot that is being transferred. Read it with [`Snapshot::next`] until that returns `None`, or with [`Snapshot::write_to`]. Only then it is
-/// verified. Dropping it earlier closes the stream.
+/// A snapshot that is being transferred. Read it with [`Snapshot::next`] until that returns `None`. Only then it is verified.
+/// Dropping it earlier closes the stream.
 #[must_use = "a snapshot that is not read to its end is not verified"]
 pub struct Snapshot {
     endpoint: String,
@@ -49,17 +48,6 @@ impl fmt::Debug for Snapshot {
             .field("bytes", &self.seal.bytes)
             .finish_non_exhaustive()
     }
-}
-
-/// The snapshot could not be received or written.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotWriteError {
-    /// The snapshot could not be received from the member.
-    #[error("the snapshot did not arrive whole")]
-    Etcd(#[source] EtcdError),
-    /// The snapshot could not be written.
-    #[error("the snapshot could not be written")]
-    Write(#[source] std::io::Error),
 }
 
 impl Client {
@@ -150,23 +138,6 @@ impl Snapshot {
     /// The properties of the snapshot, once [`Snapshot::next`] has returned `None`.
     pub fn sum(&self) -> Option<&SnapshotSum> {
         self.sum.as_ref()
-    }
-
-    /// Writes the whole snapshot and flushes the writer. The caller then has to sync the file and rename it into place.
-    ///
-    /// # Errors
-    /// If the snapshot cannot be received or written.
-    pub async fn write_to<W: AsyncWrite + Unpin>(
-        mut self,
-        to: &mut W,
-    ) -> Result<SnapshotSum, SnapshotWriteError> {
-        while let Some(part) = self.next().await.map_err(SnapshotWriteError::Etcd)? {
-            to.write_all(&part)
-                .await
-                .map_err(SnapshotWriteError::Write)?;
-        }
-        to.flush().await.map_err(SnapshotWriteError::Write)?;
-        Ok(self.sum.expect("next() yields None only after setting it"))
     }
 }
 

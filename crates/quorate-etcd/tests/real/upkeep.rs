@@ -189,24 +189,16 @@ async fn a_snapshot_proves_itself_and_restores() {
             .unwrap();
     }
     let mut bytes = Vec::new();
-    let sum = m1
-        .snapshot(SOON, SOON)
-        .await
-        .unwrap()
-        .write_to(&mut bytes)
-        .await
-        .unwrap();
+    let mut parts = m1.snapshot(SOON, SOON).await.unwrap();
+    while let Some(part) = parts.next().await.unwrap() {
+        bytes.extend_from_slice(&part);
+        assert!(bytes.len() as u64 <= parts.total().unwrap());
+    }
+    let sum = parts.sum().unwrap();
+    assert_eq!(parts.total(), Some(sum.bytes));
     assert_eq!(sum.bytes, bytes.len() as u64);
     assert_eq!(sum.sha256, bytes[bytes.len() - 32..]);
     assert!(sum.storage_version.starts_with("3.6"), "{sum:?}");
-    let mut parts = m1.snapshot(SOON, SOON).await.unwrap();
-    let mut seen = 0;
-    while let Some(part) = parts.next().await.unwrap() {
-        seen += part.len() as u64;
-        assert!(seen <= parts.total().unwrap());
-    }
-    assert_eq!(parts.total(), Some(seen));
-    assert_eq!(parts.sum().unwrap().bytes, seen);
 
     let etcdutl = lab.etcd_folder().join("etcdutl");
     if !etcdutl.exists() {
