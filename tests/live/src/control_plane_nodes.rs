@@ -65,7 +65,9 @@ pub fn counted(stage: &mut Stage) -> Result<()> {
 /// Replaces a control-plane node, and goes to five and back. Every run of `apply` is killed at its next step.
 pub fn broken_off(stage: &mut Stage) -> Result<()> {
     let control_plane_nodes = ControlPlaneNodes::begin(stage, "live-break", "172.31.67.0/24")?;
-    let load = Load::start(&stage.directory.join("kubeconfig"))?;
+    // Seven hosts and a run that observes them all the time leave two cores no room for the full load.
+    let kubeconfig = stage.directory.join("kubeconfig");
+    let load = Load::start_half(&kubeconfig, None, crate::load::NAMESPACE)?;
     let mut parts = Parts::new();
     let mut kills = 0;
     for (part, wanted) in [

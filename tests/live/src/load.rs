@@ -74,7 +74,7 @@ impl Load {
         Self::start_every(PERIOD, kubeconfig, address, namespace)
     }
 
-    /// Like [`Self::start_at`], as one of two loads that together make as many requests as one. Two full ones and six hosts saturate two cores.
+    /// Like [`Self::start_at`], with half as many requests. Two full loads and six hosts saturate two cores, for example.
     pub fn start_half(
         kubeconfig: &Path,
         address: Option<SocketAddr>,
