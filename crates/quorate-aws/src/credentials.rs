@@ -107,7 +107,7 @@ pub enum CredentialsError {
         origin: String,
     },
     /// The call timed out during the search.
-    #[error("no AWS credentials in time; looked for {0:?}")]
+    #[error("the search for AWS credentials timed out after {0:.1?}")]
     Deadline(Duration),
 }
 

@@ -65,7 +65,7 @@ pub enum AwsError {
         skew: Option<String>,
     },
     /// The service returned success, but not the expected response.
-    #[error("the answer to {call} from {peer} is not what was expected: {why} ({request})\nhint: if {peer} is not AWS, look at AWS_ENDPOINT_URL; if it is, this is a bug in Quorate",
+    #[error("{peer} sent an unexpected response to {call}: {why} ({request})\nhint: if {peer} is not AWS, look at AWS_ENDPOINT_URL; if it is, this is a bug in Quorate",
         request = request_id.as_deref().map_or_else(|| "no request id".to_owned(), |id| format!("request {id}")))]
     Unfit {
         /// The name of the call.
@@ -78,7 +78,7 @@ pub enum AwsError {
         request_id: Option<String>,
     },
     /// The call failed after several attempts.
-    #[error("{call} was tried {attempts} times in {took:?}; the last time")]
+    #[error("{call} was tried {attempts} times in {took:.1?}; the last error")]
     GaveUp {
         /// The name of the call.
         call: String,
@@ -91,7 +91,7 @@ pub enum AwsError {
         last: Box<AwsError>,
     },
     /// The call's time limit was reached before the request could be sent.
-    #[error("{call}: the {within:?} that it may take were over {doing}")]
+    #[error("{call} timed out after {within:?}, {doing}")]
     Deadline {
         /// The name of the call.
         call: String,

@@ -75,7 +75,7 @@ pub enum GoError {
         err: io::Error,
     },
     /// The output of a command is not the expected JSON.
-    #[error("`{command}` answered something else than the JSON it was asked for")]
+    #[error("`{command}` did not print the expected JSON")]
     Answer {
         /// The command as it can be typed in a shell.
         command: String,

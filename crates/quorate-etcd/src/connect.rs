@@ -73,7 +73,7 @@ pub enum ConnectError {
     #[error("the TLS handshake failed")]
     Tls(#[source] io::Error),
     /// The peer did not respond, for example because its process is stopped or a firewall drops the packets.
-    #[error("{phase} did not finish within {after:?}")]
+    #[error("{phase} did not finish within {after:.1?}")]
     Silent {
         /// `TCP connect`, `TLS handshake` or `HTTP/2 greeting`.
         phase: &'static str,

@@ -40,7 +40,7 @@ pub enum EtcdError {
     },
     /// No response in time. Either the client's deadline passed, or the member timed out because it has no quorum. In the second case `answer` has
     /// its text.
-    #[error("etcd at {endpoint} did not finish `{call}` within {waited:?}{}", said(.answer))]
+    #[error("etcd at {endpoint} did not finish `{call}` within {waited:.1?}{}", said(.answer))]
     Deadline {
         /// The member's endpoint.
         endpoint: String,
@@ -126,7 +126,7 @@ pub enum EtcdError {
         why: String,
     },
     /// The response is invalid, for example a status without a header.
-    #[error("etcd at {endpoint} answered `{call}` with something that is not an answer: {why}")]
+    #[error("etcd at {endpoint} sent an invalid response to `{call}`: {why}")]
     Malformed {
         /// The member's endpoint.
         endpoint: String,

@@ -108,9 +108,9 @@ pub enum Phase {
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Phase::Connect => "connecting",
-            Phase::Tls => "the TLS handshake",
-            Phase::Answer => "waiting for the answer",
+            Phase::Connect => "while connecting",
+            Phase::Tls => "in the TLS handshake",
+            Phase::Answer => "while waiting for the response",
         })
     }
 }
@@ -182,7 +182,7 @@ pub enum HttpError {
         source: hyper::Error,
     },
     /// The request did not finish within its time limit.
-    #[error("{peer} did not answer within {within:?}; the time ended in {phase}")]
+    #[error("{peer} did not answer within {within:?} (timed out {phase})")]
     Deadline {
         /// The server's URL.
         peer: String,

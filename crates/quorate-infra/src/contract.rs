@@ -124,7 +124,7 @@ pub enum ContractError {
         found: String,
     },
     /// A key is missing or has another type.
-    #[error("the output {OUTPUT} is not what version {VERSION} is: {why}")]
+    #[error("the output {OUTPUT} does not match version {VERSION} of its format: {why}")]
     Shape {
         /// The error.
         why: String,

@@ -88,7 +88,7 @@ pub enum PlanError {
         found: String,
     },
     /// Its format version is not supported.
-    #[error("the plan has format {found}, and format 1 is known")]
+    #[error("the plan has format {found}, but Quorate only reads format 1")]
     Format {
         /// Its format version.
         found: String,
@@ -97,7 +97,7 @@ pub enum PlanError {
     #[error("the plan ended with an error: its list of changes is incomplete")]
     Failed,
     /// A part of it is not understood.
-    #[error("the plan is not understood at {address}: {why}")]
+    #[error("cannot read the plan at {address}: {why}")]
     Shape {
         /// The address of the resource.
         address: String,

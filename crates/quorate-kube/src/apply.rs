@@ -53,7 +53,9 @@ pub enum ApplyError {
         field: &'static str,
     },
     /// The server does not know the kind. The previous documents were applied.
-    #[error("document {number} of the manifest: the server knows no `{kind}` in `{api_version}`")]
+    #[error(
+        "document {number} of the manifest: the API server has no kind `{kind}` in `{api_version}`"
+    )]
     UnknownKind {
         /// The position of the document, from 1. Empty documents do not count.
         number: usize,

@@ -24,9 +24,9 @@ pub enum Phase {
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Phase::Connect => "connecting",
-            Phase::Tls => "the TLS handshake",
-            Phase::Answer => "waiting for the answer",
+            Phase::Connect => "while connecting",
+            Phase::Tls => "in the TLS handshake",
+            Phase::Answer => "while waiting for the response",
         })
     }
 }
@@ -151,7 +151,7 @@ pub enum KubeError {
         source: hyper::Error,
     },
     /// The call did not finish within its time limit.
-    #[error("the API server at {peer} did not answer within {within:?}; the time ended in {phase}")]
+    #[error("the API server at {peer} did not answer within {within:.1?} (timed out {phase})")]
     Deadline {
         /// The server's address.
         peer: String,

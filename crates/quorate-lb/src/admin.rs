@@ -187,7 +187,7 @@ pub enum AdminError {
         err: io::Error,
     },
     /// The response could not be parsed.
-    #[error("the answer from `{}` is not one of this version", path.display())]
+    #[error("cannot read the response from `{}`; the load balancer may run another version", path.display())]
     Answer {
         /// The socket.
         path: PathBuf,

@@ -199,7 +199,7 @@ pub enum Error {
         rule: &'static str,
     },
     /// debootstrap failed.
-    #[error("debootstrap failed ({status}); its last words:\n{tail}")]
+    #[error("debootstrap failed ({status}); the end of its output:\n{tail}")]
     Debootstrap {
         /// Its exit status.
         status: String,
@@ -251,7 +251,7 @@ pub enum Error {
         waited: Duration,
     },
     /// A directory to be removed contains a mount point.
-    #[error("{} is a mount point inside what was to be removed; unmount it and run the same command again", .at.display())]
+    #[error("{} is a mount point inside the directory to remove; unmount it and run the same command again", .at.display())]
     Mounted {
         /// The mount point.
         at: PathBuf,

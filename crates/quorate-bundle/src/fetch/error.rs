@@ -126,7 +126,7 @@ pub enum FetchError {
         why: String,
     },
     /// The registry requires a login.
-    #[error("{url} asks for a login, and no anonymous one was granted")]
+    #[error("{url} requires a login and does not allow anonymous access")]
     Login {
         /// The URL.
         url: String,

@@ -128,7 +128,7 @@ pub enum SshFailure {
         seen: String,
     },
     /// Another program than the `quorate` binary responds.
-    #[error("expected the greeting of our binary, seen {seen}")]
+    #[error("expected the greeting of Quorate on the host, seen {seen}")]
     NotGreeted {
         /// Its output, escaped and shortened.
         seen: String,

@@ -67,7 +67,7 @@ pub enum QueryError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// It was killed after its time limit.
-    #[error("expected an answer within {} s, seen none: {command} was ended", .within.as_secs_f64())]
+    #[error("{command} did not finish within {} s and was stopped", .within.as_secs_f64())]
     TimedOut {
         /// The time limit.
         within: Duration,
