@@ -116,7 +116,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
         judge.records();
         match seen.api() {
             Ok(Some(api)) => judge.cluster(api),
-            Ok(None) => judge.problem("cluster", "expected an API, seen none".into()),
+            Ok(None) => judge.problem("cluster", "no control-plane node runs an API server".into()),
             Err(missing) => judge.unknown.push(missing),
         }
     }
@@ -237,20 +237,16 @@ impl Judge<'_> {
     fn etcd(&mut self, quorum: &Result<Option<Quorum>, Missing>) {
         let quorum = match quorum {
             Ok(Some(quorum)) => quorum,
-            Ok(None) => return self.problem("etcd", "expected to run, seen nowhere".into()),
+            Ok(None) => return self.problem("etcd", "no control-plane node runs a member".into()),
             Err(missing) => return self.unknown.push(missing.clone()),
         };
         for (node, machine) in &self.intent.spec.control_plane {
             let url = format!("https://{}:2380", machine.address);
             match quorum.by_peer_url(&url) {
-                None => self.problem(
-                    node,
-                    format!("expected an etcd voter at {url}, seen no such member"),
-                ),
-                Some((id, member)) if member.learner => self.problem(
-                    node,
-                    format!("member {id}: expected a voter, seen a learner"),
-                ),
+                None => self.problem(node, format!("etcd has no member at {url}")),
+                Some((id, member)) if member.learner => {
+                    self.problem(node, format!("member {id} is still a learner"))
+                }
                 Some((id, _)) if !quorum.healthy.contains(&id) => {
                     self.problem(node, format!("member {id} is unhealthy: it does not follow the leader, or it raises an alarm"));
                 }
@@ -312,13 +308,13 @@ impl Judge<'_> {
                     self.problem(
                         node,
                         format!(
-                            "/readyz: expected ok, seen {} ({})",
+                            "/readyz returns {} ({})",
                             view.readyz.status,
                             failing.join(", ")
                         ),
                     );
                 }
-                Ok(None) => self.problem(node, "expected an apiserver, seen no manifest".into()),
+                Ok(None) => self.problem(node, "kube-apiserver has no manifest".into()),
                 Err(missing) => self.unknown.push(missing),
             }
         }
@@ -352,20 +348,20 @@ impl Judge<'_> {
             let balancer = match self.seen.host(node).and_then(|facts| facts.balancer.get()) {
                 Ok(Some(balancer)) => balancer.clone(),
                 Ok(None) => {
-                    self.problem(node, "expected a load balancer, seen none".into());
+                    self.problem(node, "the load balancer is not installed".into());
                     continue;
                 }
                 // The list of unknown facts already has the host itself.
                 Err(_) => continue,
             };
             if !balancer.active {
-                self.problem(node, "load balancer: expected to run, seen stopped".into());
+                self.problem(node, "the load balancer is stopped".into());
             }
             for control_plane_node in &control_plane_nodes {
                 if !balancer.backends.contains_key(*control_plane_node) {
                     self.problem(
                         node,
-                        format!("load balancer: expected backend {control_plane_node}, seen none"),
+                        format!("the load balancer has no backend {control_plane_node}"),
                     );
                 } else if !balancer.up.contains(*control_plane_node) {
                     self.problem(
@@ -381,7 +377,7 @@ impl Judge<'_> {
             {
                 self.problem(
                     node,
-                    format!("load balancer: backend {other} is no control-plane node of the cluster file"),
+                    format!("load balancer: backend {other} is not a control-plane node in the cluster file"),
                 );
             }
         }
@@ -398,19 +394,18 @@ impl Judge<'_> {
             Ok(nodes) => {
                 for node in spec.control_plane.keys().chain(spec.workers.keys()) {
                     match nodes.get(node) {
-                        None => self.problem(node, "expected a Node object, seen none".into()),
+                        None => self.problem(node, "the node is not registered".into()),
                         Some(object) if !object.ready && (networked || !object.lacks_network()) => {
-                            self.problem(
-                                node,
-                                format!("node: expected Ready, seen not ready: {}", object.reason),
-                            );
+                            self.problem(node, format!("the node is not Ready: {}", object.reason));
                         }
                         Some(object) => {
                             // Pods that are already bound to the node continue, but the kubelet rejects new ones and may evict others.
                             for pressure in &object.pressures {
                                 self.problem(
                                     node,
-                                    format!("node: expected no {pressure}, seen {pressure}: its kubelet accepts no new pods"),
+                                    format!(
+                                        "the node has {pressure}: its kubelet accepts no new pods"
+                                    ),
                                 );
                             }
                         }
@@ -531,7 +526,7 @@ impl Judge<'_> {
             {
                 Ok(Some(server)) if *server != endpoint => {
                     let what = format!(
-                        "kubelet.conf: expected to point to {endpoint}, seen {server}: `quorate convert` switches it"
+                        "kubelet.conf points to {server} instead of {endpoint}: `quorate convert` switches it"
                     );
                     self.problem(node, what);
                 }

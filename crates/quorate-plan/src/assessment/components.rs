@@ -47,14 +47,11 @@ impl Judge<'_> {
         for (file, name) in CONTROLLERS {
             match pods.get(file) {
                 Some(StaticPod::Failing { error }) => {
-                    self.problem(
-                        node,
-                        format!("{name}: expected to be healthy, seen {error}"),
-                    );
+                    self.problem(node, format!("{name} is unhealthy: {error}"));
                 }
                 // A host without an API server is reported as such.
                 None if pods.contains_key("kube-apiserver") => {
-                    self.problem(node, format!("{name}: expected to run, seen no manifest"));
+                    self.problem(node, format!("{name} has no manifest"));
                 }
                 Some(StaticPod::Running | StaticPod::NotStarted { .. }) | None => {}
             }
@@ -66,7 +63,7 @@ impl Judge<'_> {
         ];
         for (file, answers) in answers {
             if let (Some(StaticPod::Failing { error }), false) = (pods.get(file), answers) {
-                self.problem(node, format!("{file}: expected to run, seen {error}"));
+                self.problem(node, format!("{file} is not running: {error}"));
             }
         }
         // Quorate cannot find out what an external load balancer checks.

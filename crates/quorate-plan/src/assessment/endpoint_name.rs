@@ -28,10 +28,7 @@ impl Judge<'_> {
                     EndpointAnswer::Apiserver(readyz) if readyz.ready => {}
                     EndpointAnswer::Apiserver(readyz) => self.problem(
                         node,
-                        format!(
-                            "/readyz through {name}: expected ok, seen {}",
-                            readyz.status
-                        ),
+                        format!("/readyz through {name} returns {}", readyz.status),
                     ),
                     EndpointAnswer::Nobody => {
                         let cause = self.why_silent(node, view).unwrap_or_default();
@@ -88,7 +85,7 @@ impl Judge<'_> {
         for (node, bypass) in crate::bypass::found(self.intent, self.seen) {
             self.problem(
                 node,
-                format!("`{name}`: expected to point to {declared}, seen {bypass}"),
+                format!("`{name}` has to point to {declared}, but points to {bypass}"),
             );
         }
     }
@@ -120,7 +117,7 @@ impl Judge<'_> {
                 let what = match (unexpected.remove(&address), serves(node)) {
                     (true, true) | (false, false) => continue,
                     (false, true) => {
-                        format!("`{name}`: expected a record {address} for {node}, seen none")
+                        format!("`{name}` has no record {address} for {node}")
                     }
                     (true, false) => format!(
                         "`{name}`: a record points to {address}, but {node} does not serve there"
@@ -130,7 +127,7 @@ impl Judge<'_> {
             }
             for address in unexpected {
                 let what = format!(
-                    "`{name}`: a record points to {address}, which is no control-plane node of the cluster file"
+                    "`{name}`: a record points to {address}, which is not a control-plane node in the cluster file"
                 );
                 told.entry(what).or_default().insert(from);
             }

@@ -42,7 +42,7 @@ pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
         };
         found.push(Problem {
             on: node.to_string(),
-            what: format!("kubelet: expected to run, seen {}; {why}", unit.state),
+            what: format!("kubelet is not running ({}): {why}", unit.state),
         });
     }
     found

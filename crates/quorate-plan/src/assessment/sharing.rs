@@ -71,23 +71,24 @@ impl Judge<'_> {
                 }
             };
             let Some(share) = &sharing.share else {
-                self.problem(node, format!("expected to share {address}, seen not to"));
+                self.problem(
+                    node,
+                    format!("the shared address {address} is not configured"),
+                );
                 continue;
             };
             for (what, is) in [
-                ("configuration as written, seen changed", share.intact),
-                ("to run, seen stopped", share.active),
+                ("has a modified configuration", share.intact),
+                ("is stopped", share.active),
             ] {
                 if !is {
-                    self.problem(node, format!("keepalived: expected {what}"));
+                    self.problem(node, format!("keepalived {what}"));
                 }
             }
             if !share.redirects {
                 self.problem(
                     node,
-                    format!(
-                        "{address}: expected to be redirected to the load balancer, seen not to"
-                    ),
+                    format!("{address} is not redirected to the load balancer"),
                 );
             }
             let unexpected = share.peers.keys();
@@ -97,7 +98,7 @@ impl Judge<'_> {
                 self.problems.push(super::Problem {
                     on: node.to_string(),
                     what: format!(
-                        "keepalived: peer {peer} is no control-plane node of the cluster file"
+                        "keepalived: peer {peer} is not a control-plane node in the cluster file"
                     ),
                 });
             }

@@ -297,11 +297,11 @@ fn a_kubelet_that_swap_keeps_from_starting() {
     };
     assert_eq!(
         say(true),
-        "cp-2: kubelet: expected to run, seen activating/auto-restart; it refuses to start while swap is in use: run `swapoff -a`, and remove it from /etc/fstab"
+        "cp-2: kubelet is not running (activating/auto-restart): it refuses to start while swap is in use: run `swapoff -a`, and remove it from /etc/fstab"
     );
     assert_eq!(
         say(false),
-        "cp-2: kubelet: expected to run, seen activating/auto-restart; `journalctl -u kubelet` on that host shows why"
+        "cp-2: kubelet is not running (activating/auto-restart): `journalctl -u kubelet` on that host shows why"
     );
 }
 

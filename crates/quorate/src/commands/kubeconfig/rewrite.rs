@@ -98,7 +98,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
             (true, Ok(false)) => sorted.others.push(line),
             (true, Err(why)) => sorted.remain.push(format!("{line}: {why}")),
             (false, Ok(true)) => sorted.remain.push(format!(
-                "{line}: its certificate authority is this cluster's, its server is no control-plane node of the cluster file"
+                "{line}: its certificate authority is this cluster's, its server is not a control-plane node in the cluster file"
             )),
             (false, Err(why)) => sorted.unchecked.push(format!("{line}: {why}")),
             (false, Ok(false)) => {}
