@@ -212,7 +212,7 @@ impl Aws {
                     let next = xml.optional(paging.element);
                     if next.as_ref().is_some_and(|next| seen.contains(next)) {
                         return Err(Unfit(format!(
-                            "`{}` leads back to a page that was read already",
+                            "`{}` repeats an earlier page",
                             paging.element
                         )));
                     }

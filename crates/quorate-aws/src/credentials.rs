@@ -339,7 +339,7 @@ fn container_token() -> Result<(), CredentialsError> {
         Ok(_) => Ok(()),
         Err(_) => Err(CredentialsError::Failed {
             place: format!("the container's role ({place})"),
-            why: "the token has characters that a header cannot carry".to_owned(),
+            why: "the token has characters that are invalid in an HTTP header".to_owned(),
             hint: "look for a line break at its end".to_owned(),
         }),
     }

@@ -238,7 +238,9 @@ fn rule(xml: &Xml) -> Result<Rule, Unfit> {
     let mut peers = peers.into_iter().flatten();
     let (Some(peer), None) = (peers.next(), peers.next()) else {
         let id = escape::value(&id, 60);
-        return Err(Unfit(format!("rule `{id}` has not exactly one other side")));
+        return Err(Unfit(format!(
+            "rule `{id}` must have exactly one source or destination"
+        )));
     };
     // The port is missing or -1 if the rule applies to all ports.
     let port = |name| -> Result<Option<u16>, Unfit> {

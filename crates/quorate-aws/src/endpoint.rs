@@ -184,7 +184,7 @@ pub enum RegionError {
     },
     /// This client cannot derive endpoints of this type from the region.
     #[error(
-        "{variable} is set, and such endpoints are not known here\nhint: name the endpoint itself with {instead}"
+        "{variable} is set, and Quorate does not support such endpoints\nhint: name the endpoint itself with {instead}"
     )]
     Kind {
         /// The variable.
@@ -194,7 +194,7 @@ pub enum RegionError {
     },
     /// This client does not know the host names of this partition.
     #[error(
-        "region {region} is of a partition whose host names are not known here\nhint: name the endpoint itself with {instead}"
+        "region {region} belongs to a partition that Quorate does not know\nhint: name the endpoint itself with {instead}"
     )]
     Partition {
         /// The region.
@@ -217,7 +217,7 @@ impl FromStr for Arn {
     fn from_str(text: &str) -> Result<Arn, String> {
         let wrong = || {
             format!(
-                "`{}` is not an ARN of something in a region",
+                "`{}` is not the ARN of a regional resource",
                 escape::value(text, 200)
             )
         };

@@ -34,7 +34,7 @@ pub enum AwsError {
     #[error(transparent)]
     Region(#[from] RegionError),
     /// The request got no response.
-    #[error("{call} has no answer")]
+    #[error("{call} got no response")]
     Http {
         /// The name of the call, as in IAM policies.
         call: String,
@@ -214,10 +214,10 @@ fn hint(call: &str, code: &str, identity: &str, skew: Option<&str>) -> String {
             "the call was made as {identity}, and that identity may not do it; its policy must allow {call}"
         ),
         "ExpiredToken" | "ExpiredTokenException" => format!(
-            "{identity}: this session is over; get a new one, for example with `aws sso login`, and start again"
+            "{identity}: the session has expired; get a new one, for example with `aws sso login`, and start again"
         ),
         "InvalidClientTokenId" | "UnrecognizedClientException" | "AuthFailure" => format!(
-            "the call was made as {identity}, and AWS does not know that key; look with `aws sts get-caller-identity`"
+            "the call was made as {identity}, and AWS does not know that key; check it with `aws sts get-caller-identity`"
         ),
         "SignatureDoesNotMatch"
         | "InvalidSignatureException"
@@ -225,10 +225,10 @@ fn hint(call: &str, code: &str, identity: &str, skew: Option<&str>) -> String {
         | "RequestTimeTooSkewed" => match skew {
             Some(skew) => wrong_clock(skew),
             None => format!(
-                "the secret key of {identity} does not belong to its id; look with `aws sts get-caller-identity`"
+                "the secret key of {identity} does not belong to its id; check it with `aws sts get-caller-identity`"
             ),
         },
-        "OptInRequired" => "this account has not switched that region on".to_owned(),
+        "OptInRequired" => "the region is not enabled for this account".to_owned(),
         _ => return String::new(),
     };
     format!("\nhint: {advice}")

@@ -34,7 +34,7 @@ pub enum ProfileError {
         source: io::Error,
     },
     /// AWS's tools do not accept a line. The message has the line number but not the line, which may contain a key.
-    #[error("{path} is not a file of profiles: {}", causes(source))]
+    #[error("{path} is not a valid AWS profile file: {}", causes(source))]
     Syntax {
         /// The file.
         path: PathBuf,

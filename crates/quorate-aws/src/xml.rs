@@ -43,7 +43,7 @@ impl Xml {
                 Event::Start(start) => {
                     elements += 1;
                     if elements > ELEMENTS_MAX || open.len() == DEPTH_MAX {
-                        return Err(wrong("it has more elements than any answer has"));
+                        return Err(wrong("it has too many elements"));
                     }
                     if open.is_empty() && root.is_some() {
                         return Err(wrong("it has two roots"));
@@ -56,7 +56,7 @@ impl Xml {
                 Event::Empty(start) => {
                     elements += 1;
                     if elements > ELEMENTS_MAX {
-                        return Err(wrong("it has more elements than any answer has"));
+                        return Err(wrong("it has too many elements"));
                     }
                     let element = Xml {
                         name: start.local_name().as_ref().to_owned(),
@@ -252,8 +252,8 @@ mod tests {
         assert!(fault("<a><b").starts_with("it is not XML"));
         assert_eq!(Xml::parse(b"<a>\xff</a>").unwrap_err().0, "it is not UTF-8");
         let deep = "<a>".repeat(10_000);
-        assert_eq!(fault(&deep), "it has more elements than any answer has");
+        assert_eq!(fault(&deep), "it has too many elements");
         let wide = format!("<a>{}</a>", "<b/>".repeat(ELEMENTS_MAX));
-        assert_eq!(fault(&wide), "it has more elements than any answer has");
+        assert_eq!(fault(&wide), "it has too many elements");
     }
 }

@@ -12,7 +12,7 @@ pub fn checked(mut sealed: impl Read) -> io::Result<impl Read> {
     sealed.by_ref().take(BYTES_MAX).read_to_end(&mut head)?;
     // The last line of the header is its MAC.
     if !head.windows(5).any(|bytes| bytes == b"\n--- ") {
-        let why = "it does not begin as a file of age";
+        let why = "it has no age header";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(io::Cursor::new(head).chain(sealed))

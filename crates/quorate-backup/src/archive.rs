@@ -152,7 +152,9 @@ pub fn read(mut from: impl Read, into: Option<&Path>) -> Result<Contents, Archiv
         let mut entry = entry?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         if !entry.header().entry_type().is_file() || !is_valid_name(&name) {
-            return Err(damaged(&format!("`{name}` is no regular file inside it")));
+            return Err(damaged(&format!(
+                "`{name}` is not a regular file in the archive"
+            )));
         }
         if entries.len() == ENTRIES_MAX {
             return Err(damaged("it has too many files"));
@@ -187,7 +189,7 @@ pub fn read(mut from: impl Read, into: Option<&Path>) -> Result<Contents, Archiv
     // Only the end of the stream shows that nothing after the last file is missing.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
     if recorded != Some(sums) {
-        return Err(damaged("its files do not have their checksums"));
+        return Err(damaged("its files do not match their checksums"));
     }
     let description = description.ok_or_else(|| damaged("it has no description"))?;
     let is_snapshot =

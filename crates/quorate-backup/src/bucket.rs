@@ -47,7 +47,7 @@ pub enum BucketError {
     #[error("cannot use `{}`", .0.display())]
     File(PathBuf, #[source] io::Error),
     /// An archive differs from its record.
-    #[error("{0} is damaged: it does not have its recorded checksum")]
+    #[error("{0} is damaged: it does not match its recorded checksum")]
     Damaged(String),
 }
 

@@ -118,7 +118,7 @@ fn bytes_at<const N: usize>(file: &[u8], at: u64) -> io::Result<[u8; N]> {
         .ok()
         .and_then(|at| file.get(at..at.checked_add(N)?))
         .and_then(|bytes| bytes.try_into().ok())
-        .ok_or_else(|| bad("it ends before a field it announces"))
+        .ok_or_else(|| bad("it is truncated"))
 }
 
 fn u16_at(file: &[u8], at: u64) -> io::Result<u16> {
@@ -142,7 +142,7 @@ fn text(file: &[u8], at: u64) -> io::Result<String> {
         .iter()
         .take(4096)
         .position(|&b| b == 0)
-        .ok_or_else(|| bad("a name does not end"))?;
+        .ok_or_else(|| bad("a name is not terminated"))?;
     String::from_utf8(rest[..end].to_vec()).map_err(|_| bad("a name is not UTF-8"))
 }
 

@@ -45,7 +45,7 @@ pub enum GoError {
     },
     /// The running toolchain is not the pinned one.
     #[error(
-        "the sources pin Go toolchain {wanted}, but {got} answers\nhint: install {wanted}, or build with the installed one and accept other bytes"
+        "the sources pin Go toolchain {wanted}, but {got} is installed\nhint: install {wanted}, or build with the installed one and accept different checksums"
     )]
     Other {
         /// The toolchain that the sources pin.

@@ -269,7 +269,7 @@ impl fmt::Display for BundleId {
 #[derive(Debug, Error)]
 pub enum ManifestError {
     /// The file is not JSON, or a field is wrong.
-    #[error("it does not read as a bundle's manifest")]
+    #[error("it is not a valid bundle manifest")]
     Shape(#[source] serde_json::Error),
     /// A newer or older program wrote the manifest.
     #[error(

@@ -66,12 +66,12 @@ pub enum DrillError {
         cluster: String,
     },
     /// The cluster was not healthy at the start.
-    #[error("the cluster is not healthy to begin with: {}", problems(.assessment))]
+    #[error("the cluster is not healthy before the test: {}", problems(.assessment))]
     NotHealthy {
         /// The observed state.
         assessment: Box<Assessment>,
     },
-    /// The host is no control-plane node, or no leader was observed.
+    /// The host is not a control-plane node, or no leader was observed.
     #[error("there is no such target: {what}")]
     NoTarget {
         /// The host that was requested.

@@ -350,7 +350,7 @@ impl<W: Store> Journal<W> {
             self.ended = true;
             // The store may contain an incomplete line. If it cannot be removed, readers ignore it.
             if let Err(error) = self.file.cut(self.length) {
-                tracing::warn!(%error, path = %self.path.display(), "could not cut off half a line");
+                tracing::warn!(%error, path = %self.path.display(), "could not truncate an incomplete line");
             }
             let path = self.path.clone();
             return Err(if is_full(&source) {
@@ -512,7 +512,7 @@ impl<'a> Reader<'a> {
         }
         if line.last() != Some(&b'\n') {
             if read as u64 == LINE_BYTES_MAX {
-                return Err(self.damaged("it is longer than a line can be".into()));
+                return Err(self.damaged("it exceeds the line length limit".into()));
             }
             self.torn = true;
             return Ok(None);

@@ -70,8 +70,7 @@ impl Infra for Machines {
 pub(crate) fn given(what: &InfraState) -> InfraError {
     InfraError {
         what: format!("making {}", what.node()),
-        detail: "expected a provider that creates machines, seen one that is given existing hosts"
-            .into(),
+        detail: "this provider uses existing hosts and cannot create machines".into(),
     }
 }
 
@@ -104,7 +103,7 @@ impl LocalMachines {
             detail,
         };
         let Provider::Local { subnet, system } = &intent.spec.provider else {
-            return Err(bad("expected the provider `local`, seen another".into()));
+            return Err(bad("this needs the provider `local`".into()));
         };
         let name = intent.spec.name.as_str();
         let mut cluster = ClusterSpec::new(name.parse().map_err(|error| bad(chain(&error)))?);
@@ -353,7 +352,7 @@ impl Infra for LocalMachines {
             InfraState::Target { .. } | InfraState::TargetRemoved { .. } => {
                 return Err(InfraError {
                     what: what.node().to_string(),
-                    detail: "expected a cloud load balancer, seen local hosts".into(),
+                    detail: "local hosts have no cloud load balancer".into(),
                 });
             }
         };

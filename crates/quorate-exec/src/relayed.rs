@@ -284,7 +284,7 @@ fn judge(claim: &Claim, seen: &Observation) -> Result<Option<(Next, Firsts)>, Ho
             (_, Ensure::Infra(infra)) => infra.node(),
             (Place::Host(node), Ensure::Host(_)) => node,
             (Place::Operator, Ensure::Host(_)) => {
-                unreachable!("a planner that puts a host's action on the operator's machine")
+                unreachable!("the planner puts host steps on hosts")
             }
         };
         let queued = firsts.iter().any(|(other, _)| other == node);

@@ -244,12 +244,12 @@ impl SshHosts {
         if let Some(mut channel) = slot.take() {
             match channel.ask(call).await {
                 Ok(()) => return Self::hear(channel, &mut slot, on_answer).await,
-                Err(failure) => tracing::debug!(%node, %failure, "an idle channel was gone"),
+                Err(failure) => tracing::debug!(%node, %failure, "an idle channel was closed"),
             }
         }
         if let Purpose::ActAsBefore = purpose {
             return Err(SshFailure::Lost {
-                detail: "the session that something was sealed to has ended".into(),
+                detail: "the session that the secrets were encrypted for has ended".into(),
             });
         }
         let mut channel = self.open(host).await?;
@@ -335,7 +335,7 @@ async fn open(
     match Channel::open(control, access, binary.hash()).await? {
         Opened::Greeted(channel) => Ok(channel),
         Opened::Absent { .. } => Err(SshFailure::NotGreeted {
-            seen: "that it is still not there after it was copied".into(),
+            seen: "its binary is missing after the upload".into(),
         }),
     }
 }

@@ -191,7 +191,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         let mut tries = self.run.tries.borrow_mut();
         match tries.iter_mut().find(|(tried, _)| tried == step) {
             Some((_, times)) if *times >= pace::TRIES_MAX => Err(Failure::Failed(format!(
-                "it stood {times} times in this run and fell again each time"
+                "the step succeeded {times} times in this run, but its result did not last"
             ))),
             Some((_, times)) => {
                 *times += 1;
@@ -226,7 +226,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                     .await;
             }
             (Ensure::Host(_), Place::Operator) => {
-                unreachable!("a planner that puts a host's action on the operator's machine")
+                unreachable!("the planner puts host steps on hosts")
             }
         }
         self.observe_until_satisfied(step, deadline).await
@@ -245,7 +245,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 self.held.give_back(&self.run.world.hosts, node).await
             }
             InfraState::Target { .. } | InfraState::TargetRemoved { .. } => {
-                unreachable!("no machine is made of a target")
+                unreachable!("a load balancer target is not a machine")
             }
         }
         let mut progress = |line: String| self.progress(step, &line);
@@ -255,7 +255,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             Ok(Err(error)) => return Err(Failure::Failed(escape::text(&error.to_string()))),
             Err(_) => {
                 return Err(Failure::Failed(
-                    self.late(step, "the provider is still at it"),
+                    self.late(step, "the provider has not finished"),
                 ));
             }
         }
@@ -300,7 +300,11 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             };
             let excuse = match asked {
                 Ok(Ok(())) => return Ok(()),
-                Err(_) => return Err(Failure::Failed(self.late(step, "the host is still at it"))),
+                Err(_) => {
+                    return Err(Failure::Failed(
+                        self.late(step, "the host has not finished"),
+                    ));
+                }
                 Ok(Err(HostError::Refused { refusal, .. })) => {
                     // Missing information may be available soon: a learner or another node's API server is starting. If etcd members were queried
                     // before and after an election, they report two leaders, and the followers of one of them do not count as healthy.

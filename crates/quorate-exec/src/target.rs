@@ -50,7 +50,11 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         match asked {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(Failure::Failed(escape::text(&error.to_string()))),
-            Err(_) => return Err(Failure::Failed(self.late(step, "no answer of the cloud"))),
+            Err(_) => {
+                return Err(Failure::Failed(
+                    self.late(step, "no response from the cloud provider"),
+                ));
+            }
         }
         self.look_at(step).await;
         Ok(())

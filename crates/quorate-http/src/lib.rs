@@ -125,7 +125,9 @@ pub enum HttpError {
         url: String,
     },
     /// A key or token has characters that a header cannot contain.
-    #[error("the header `{name}` for {peer} would have characters that a header cannot carry")]
+    #[error(
+        "the header `{name}` for {peer} would have characters that are invalid in an HTTP header"
+    )]
     Header {
         /// The name of the header. Never its value.
         name: &'static str,

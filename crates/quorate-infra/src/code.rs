@@ -211,7 +211,7 @@ the load balancer sends traffic to all of them.",
     "create a load balancer with a security group, point the endpoint's name to it, and delete the old one",
     "";
 
-    NlbOpen = "nlb-open", "the API is open to the whole world",
+    NlbOpen = "nlb-open", "the API is open to the internet",
     "Anyone on the internet can try to exploit the API server, or overload it.",
     "allow only the networks that need it, including those of the nodes' NAT gateways",
     "For an internal load balancer it is a warning: the VPC's routes limit who can reach it.";

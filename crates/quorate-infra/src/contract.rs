@@ -130,7 +130,7 @@ pub enum ContractError {
         why: String,
     },
     /// A value is invalid.
-    #[error("the output {OUTPUT} cannot be: {why}")]
+    #[error("the output {OUTPUT} is invalid: {why}")]
     Value {
         /// The error.
         why: String,
@@ -235,10 +235,10 @@ impl Contract {
                 ));
             }
             if !ids.insert(id) {
-                return fault(format!("instance {id} is there twice, also as {name}"));
+                return fault(format!("instance {id} appears twice, also as {name}"));
             }
             if !addresses.insert(address) {
-                return fault(format!("address {address} is there twice, also at {name}"));
+                return fault(format!("address {address} appears twice, also at {name}"));
             }
             if !is_new {
                 return fault(format!("there are two machines {name}"));

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::{Resource, TerraformPlan, resource_kind::Class, terraform::Cluster};
 
-/// Other programs that have masters. A machine with one of these words in its name is no control-plane node, unless the name also mentions Kubernetes
+/// Other programs that have masters. A machine with one of these words in its name is not a control-plane node, unless the name also mentions Kubernetes
 /// or etcd.
 const OTHER_PROGRAMS: [&str; 20] = [
     "cassandra",
@@ -263,7 +263,7 @@ fn member(seen: &Observation, address: IpAddr) -> Result<Option<MemberId>, Strin
     match by_name {
         None => Ok(None),
         Some((id, url)) => Err(format!(
-            "member {id} of etcd is reached at {url}, which is no address"
+            "member {id} of etcd is reached at {url}, which is not an IP address"
         )),
     }
 }

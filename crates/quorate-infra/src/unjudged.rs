@@ -147,7 +147,7 @@ fn group(resource: &Resource, machines: &Machines<'_>) -> Option<Finding> {
     let may = !only_grows && machines.may_hold_a_control_plane_node(resource);
     may.then(|| {
         let seen = format!(
-            "{}; which machines it ends is not in the plan",
+            "{}; the plan does not show which machines it terminates",
             what(resource)
         );
         Finding::error(Code::NotJudged, &resource.address, seen)

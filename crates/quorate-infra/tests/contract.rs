@@ -188,7 +188,7 @@ fn what_cannot_be_is_refused() {
         (
             "/masters/0/address",
             json!("10.0.16.11"),
-            "address 10.0.16.11 is there twice, also at cp-2",
+            "address 10.0.16.11 appears twice, also at cp-2",
         ),
         (
             "/masters/0/instance_id",
@@ -198,12 +198,12 @@ fn what_cannot_be_is_refused() {
         (
             "/masters/0/instance_id",
             json!("i-0123456789abcdef2"),
-            "instance i-0123456789abcdef2 is there twice, also as cp-2",
+            "instance i-0123456789abcdef2 appears twice, also as cp-2",
         ),
         (
             "/workers/0/address",
             json!("10.0.0.11"),
-            "address 10.0.0.11 is there twice, also at w-1",
+            "address 10.0.0.11 appears twice, also at w-1",
         ),
     ] {
         let mut one = first();

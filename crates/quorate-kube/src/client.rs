@@ -143,7 +143,7 @@ impl Client {
                 let mut value = HeaderValue::try_from(format!("Bearer {}", token.as_str()))
                     .map_err(|_| KubeError::Request {
                         why:
-                            "the token in the kubeconfig has characters that a header cannot carry"
+                            "the token in the kubeconfig has characters that are invalid in an HTTP header"
                                 .to_owned(),
                     })?;
                 value.set_sensitive(true);

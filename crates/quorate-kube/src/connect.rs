@@ -102,8 +102,8 @@ impl Target {
                 .tls_server_name
                 .clone()
                 .unwrap_or_else(|| host.clone());
-            let name = ServerName::try_from(name)
-                .map_err(|_| refused("has no name that a certificate could hold"))?;
+            let name =
+                ServerName::try_from(name).map_err(|_| refused("has no valid TLS server name"))?;
             Some((
                 tokio_rustls::TlsConnector::from(Arc::new(tls_config(config)?)),
                 name,

@@ -171,9 +171,7 @@ pub enum KubeError {
         message: String,
     },
     /// The server returned success, but not the expected JSON. A write has taken effect.
-    #[error(
-        "the API server at {peer} answered with something that is not the JSON expected: {why}"
-    )]
+    #[error("the API server at {peer} returned unexpected JSON: {why}")]
     NotJson {
         /// The server's address.
         peer: String,

@@ -457,7 +457,7 @@ fn cause(text: &str, line: u64) -> &'static str {
     } else if line.starts_with("```") {
         "begins a block of Markdown: take its lines out"
     } else {
-        "is not what was expected there"
+        "has unexpected content"
     }
 }
 

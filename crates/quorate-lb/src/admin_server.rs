@@ -108,7 +108,7 @@ impl AdminSocket {
                     let to = to.clone();
                     tokio::spawn(async move {
                         if let Err(err) = converse(stream, to).await {
-                            debug!(%err, "an admin conversation broke");
+                            debug!(%err, "an admin connection failed");
                         }
                         drop(seat);
                     });

@@ -396,7 +396,7 @@ mod tests {
         );
         refused(
             r#"{"listen": "0.0.0.0:1", "health": {"ca_file": "/x", "insecure_skip_verify": true}}"#,
-            "one of them is not meant",
+            "they exclude each other",
         );
         refused(
             r#"{"listen": "0.0.0.0:1", "health": {"ca_file": "/nowhere/ca.crt"}}"#,

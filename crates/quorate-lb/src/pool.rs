@@ -58,7 +58,7 @@ pub enum DrainError {
     },
     /// No other backend is up.
     #[error(
-        "draining `{name}` would leave no backend that is up; others: {others}. Ask with force to do it anyway"
+        "draining `{name}` would leave no backend that is up; others: {others}. Use --force to drain it anyway"
     )]
     NothingLeft {
         /// The name asked for.
@@ -382,7 +382,7 @@ impl Pool {
         self.stalls.fetch_add(1, Ordering::Relaxed);
         debug!(
             late_ms = late.as_millis() as u64,
-            "own loop was late; that time is not held against backends"
+            "the event loop was late; the delay does not count against backends"
         );
     }
 

@@ -163,7 +163,7 @@ pub(crate) async fn watch(pool: Arc<Pool>, target: Target) {
                 };
             }
             None => {
-                pool.note_error(id, "a dial is not answered");
+                pool.note_error(id, "the connection attempt timed out");
                 pool.silent(id, unanswered, host_answers.load(Ordering::Relaxed));
             }
         }

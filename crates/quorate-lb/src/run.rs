@@ -43,7 +43,7 @@ pub enum RunError {
     #[error(transparent)]
     Takeover(#[from] TakeoverError),
     /// Signal handlers could not be installed.
-    #[error("cannot listen to signals")]
+    #[error("cannot install signal handlers")]
     Signals(#[source] io::Error),
     /// A worker ended unexpectedly. This is a bug, and the log has the panic message.
     #[error(
@@ -111,7 +111,7 @@ pub async fn run(config_path: &Path, shutdown: impl Future<Output = ()>) -> Resu
                 return Err(RunError::Worker);
             }
             _ = hangup.recv() => match process.reload() {
-                Response::Refused { why } => error!(why, "configuration not taken; the former one stays"),
+                Response::Refused { why } => error!(why, "reload failed; the previous configuration stays active"),
                 Response::Done { .. } | Response::Status(_) => {}
             },
             _ = tick.tick() => pulse.tick(&process.balancer, &process.herald),
@@ -227,7 +227,7 @@ impl Process {
             tokio::select! {
                 cut = &mut stopping => {
                     if cut > 0 {
-                        warn!(connections = cut, "stopped; these were reset");
+                        warn!(connections = cut, "stopped; the remaining connections were reset");
                     }
                     return;
                 }
@@ -268,7 +268,10 @@ impl Pulse {
         if stuck == 0 {
             herald.tell(Message::Alive(summary(balancer)));
         } else {
-            error!(stuck, "workers do not turn; the watchdog is not fed");
+            error!(
+                stuck,
+                "workers are stuck; systemd's watchdog is not notified"
+            );
         }
     }
 }

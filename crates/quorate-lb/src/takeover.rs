@@ -50,7 +50,7 @@ pub enum TakeoverError {
         err: io::Error,
     },
     /// A worker did not pause.
-    #[error("cannot hold a worker still")]
+    #[error("cannot pause a worker")]
     Freeze(#[source] io::Error),
     /// The memory file could not be written.
     #[error("cannot save the state for the socket takeover")]
@@ -328,7 +328,7 @@ fn set_inherited(number: RawFd, inherited: bool) -> io::Result<()> {
 fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
     if number <= 2 {
         return Err(io::Error::other(format!(
-            "descriptor {number} is not one to hand over"
+            "descriptor {number} cannot be taken over"
         )));
     }
     // SAFETY: the descriptor is only borrowed. If the number is unused, the call fails.

@@ -257,7 +257,7 @@ pub enum Error {
         at: PathBuf,
     },
     /// A state file cannot be parsed.
-    #[error("cannot understand the state file {}", .path.display())]
+    #[error("cannot parse the state file {}", .path.display())]
     State {
         /// The file.
         path: PathBuf,

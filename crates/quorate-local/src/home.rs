@@ -450,7 +450,7 @@ impl Home {
             true => Ok(self.host_dir(host).join("data").join(data_dir_name(inside))),
             false => Err(Error::Spec {
                 host: host.clone(),
-                problem: format!("{} is none of its data directories", inside.display()),
+                problem: format!("{} is not one of its data directories", inside.display()),
             }),
         }
     }

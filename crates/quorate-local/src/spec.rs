@@ -223,7 +223,7 @@ pub(crate) fn check_path(path: &Path) -> Result<()> {
         return refuse("it has to be absolute");
     }
     if path.components().any(|c| c == Component::ParentDir) {
-        return refuse("it must not hold `..`");
+        return refuse("it must not contain `..`");
     }
     let Some(text) = path.to_str() else {
         return refuse("it has to be UTF-8");
@@ -233,7 +233,7 @@ pub(crate) fn check_path(path: &Path) -> Result<()> {
         .any(|c| c.is_control() || c.is_whitespace() || ":,\\'\"".contains(c))
     {
         return refuse(
-            "it must not hold white space, control characters, quotes, `:`, `,` or `\\`",
+            "it must not contain white space, control characters, quotes, `:`, `,` or `\\`",
         );
     }
     Ok(())
@@ -294,11 +294,11 @@ mod tests {
         );
         check(
             |s| s.binds = vec![Bind::read_only("/etc:/usr", "/x")],
-            "cannot use the path `/etc:/usr`: it must not hold white space, control characters, quotes, `:`, `,` or `\\`",
+            "cannot use the path `/etc:/usr`: it must not contain white space, control characters, quotes, `:`, `,` or `\\`",
         );
         check(
             |s| s.data_dirs = vec!["/var/../etc".into()],
-            "cannot use the path `/var/../etc`: it must not hold `..`",
+            "cannot use the path `/var/../etc`: it must not contain `..`",
         );
     }
 

@@ -163,7 +163,7 @@ mod tests {
         let err = read_json::<u8>(&path).expect_err("broken");
         assert_eq!(
             err.to_string(),
-            format!("cannot understand the state file {}", path.display())
+            format!("cannot parse the state file {}", path.display())
         );
     }
 

@@ -93,7 +93,9 @@ impl Manifest {
         }
         for file in &manifest.files {
             if !stays_inside(&file.path) {
-                return Err(FileError::senseless(&path, "it names a file outside").into());
+                return Err(
+                    FileError::senseless(&path, "it names a file outside the bundle").into(),
+                );
             }
         }
         Ok(manifest)

@@ -169,10 +169,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, F
     // The parser's message would quote the unexpected content.
     serde_json::from_slice(&bytes).map(Some).map_err(|err| {
         let place = shown::place(err.line() as u64, err.column() as u64);
-        FileError::senseless(
-            path,
-            format!("it is not the JSON that belongs there{place}"),
-        )
+        FileError::senseless(path, format!("it is not the expected JSON{place}"))
     })
 }
 

@@ -27,7 +27,7 @@ pub enum ActionError {
         source: EtcdError,
     },
     /// The connection to etcd could not be configured.
-    #[error("etcd cannot be asked")]
+    #[error("cannot create the etcd client")]
     EtcdEndpoint(#[from] EndpointError),
     /// A request to the API failed.
     #[error("the API: {doing}")]
@@ -39,7 +39,7 @@ pub enum ActionError {
         source: KubeError,
     },
     /// A kubeconfig cannot be used.
-    #[error("the API cannot be asked")]
+    #[error("cannot create the API client")]
     Kubeconfig(#[from] KubeconfigError),
     /// A manifest could not be applied.
     #[error("the manifest was not applied")]

@@ -251,7 +251,7 @@ pub fn read_backup(opened: impl Read, into: Option<&Path>) -> Result<BackupConte
         }
         (None, Some(_)) => {
             return Err(BackupError::Senseless(
-                "a snapshot that no note names".into(),
+                "the snapshot is not listed in its metadata".into(),
             ));
         }
     };

@@ -82,7 +82,7 @@ pub async fn pull_images(
         let pulled = if there.contains(image) {
             Ok(())
         } else if unreachable.contains(registry) {
-            Err(format!("{registry} was not reached for the image before"))
+            Err(format!("{registry} was unreachable for the previous image"))
         } else {
             pull(&socket, image).await.map_err(|status| {
                 if !concerns_one_image(&status) {

@@ -23,13 +23,13 @@ use crate::{
 #[non_exhaustive]
 pub enum ServeError {
     /// The running binary could not be read.
-    #[error("cannot say which binary this is")]
+    #[error("cannot hash the running binary")]
     Binary(#[source] FileError),
     /// The greeting could not be written.
     #[error("cannot write to the channel")]
     Greeting(#[source] io::Error),
     /// The received data was no frame. The current action was completed.
-    #[error("the channel is of no use any more")]
+    #[error("cannot read from the channel")]
     Frame(#[source] FrameError),
 }
 
@@ -94,7 +94,7 @@ async fn answer<W: AsyncWrite + Unpin>(session: &Session, frame: &[u8], output: 
     let call: Call = match serde_json::from_slice(frame) {
         Ok(call) => call,
         Err(err) => {
-            let text = format!("expected a call, seen something else: {err}");
+            let text = format!("received an invalid request: {err}");
             return say(output, &failed(&shown::line(&text))).await;
         }
     };

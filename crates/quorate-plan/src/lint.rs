@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
             }
             if let Some(member) = self.open_removal {
                 self.find(format!(
-                    "begins `{change}` while member {member} is on its way out"
+                    "begins `{change}` while member {member} is being removed"
                 ));
             }
             self.follows(change);
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
             if let Some(secret_transfer) = &step.secret_transfer
                 && secret_transfer.from() == on
             {
-                self.find(format!("{on} hands something over to itself"));
+                self.find(format!("{on} transfers secrets to itself"));
             }
             if let HostState::Serving(state::Serving { node }) = ensure {
                 now_serving.insert(node.name.clone());
@@ -316,12 +316,17 @@ impl<'a> Reader<'a> {
             }
             HostState::NodeDeleted(state::NodeDeleted { node }) => {
                 if self.is_member(node) {
-                    self.find(format!("node {node} goes before its member"));
+                    self.find(format!(
+                        "node {node} is deleted before its member is removed"
+                    ));
                 }
             }
             HostState::Reset(state::Reset { node }) => {
                 if self.is_member(&node.name) {
-                    self.find(format!("{} is reset before its member goes", node.name));
+                    self.find(format!(
+                        "{} is reset before its member is removed",
+                        node.name
+                    ));
                 }
                 if node.name != *on {
                     self.find(format!("{} is reset on {on}", node.name));
@@ -411,7 +416,7 @@ impl<'a> Reader<'a> {
             self.find(format!("ends with {node} as a learner"));
         }
         if let Some(member) = self.open_removal {
-            self.find(format!("ends with member {member} on its way out"));
+            self.find(format!("ends with member {member} partly removed"));
         }
         if self.must_follow.is_some() {
             self.find("ends with two voters".into());

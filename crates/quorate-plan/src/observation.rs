@@ -384,7 +384,7 @@ pub struct HostFacts {
 
 /// For records that were written before hosts reported this: it was not observed.
 fn nothing_yet<T>() -> Seen<T> {
-    Seen::Unknown(Missing::not_looked("what a conversion has to know besides"))
+    Seen::Unknown(Missing::not_looked("additional facts for a conversion"))
 }
 
 fn no_faults() -> Seen<BTreeMap<String, ManifestFault>> {
@@ -495,9 +495,9 @@ pub struct Readyz {
 impl HostFacts {
     /// The facts about a machine that does not exist yet: it is known to be empty. Its hardware is unknown.
     pub fn empty(node: &NodeName) -> Self {
-        let to_be_removed = || Missing::not_looked(format!("{node}, which is not made yet"));
+        let not_created = || Missing::not_looked(format!("{node}, which is not created yet"));
         Self {
-            machine: Seen::Unknown(to_be_removed()),
+            machine: Seen::Unknown(not_created()),
             booting: Seen::now(false),
             mark: Seen::now(None),
             fencing: Seen::now(Fencing::default()),

@@ -297,7 +297,7 @@ fn steps_in_impossible_places() {
     check(
         "a. b.",
         [stage(bootstrap("a b"), [to_itself])],
-        &["stage 1: b hands something over to itself"],
+        &["stage 1: b transfers secrets to itself"],
     );
     check("a.", [stage(None, [])], &["stage 1: has no step"]);
 }
@@ -416,9 +416,9 @@ fn ways_out_in_the_wrong_order() {
         "a+ b+ c+ d+",
         without(2, "d"),
         &[
-            "stage 3: node d goes before its member",
-            "stage 4: d is reset before its member goes",
-            "stage 4: ends with member d1 on its way out",
+            "stage 3: node d is deleted before its member is removed",
+            "stage 4: d is reset before its member is removed",
+            "stage 4: ends with member d1 partly removed",
         ],
     );
     let mut own = leaves("d", None);
@@ -482,7 +482,7 @@ fn voters_that_are_left() {
     check(
         "a+ b+ c+ d+ e+",
         between,
-        &["stage 2: begins `remove member d1` while member e1 is on its way out"],
+        &["stage 2: begins `remove member d1` while member e1 is being removed"],
     );
 }
 

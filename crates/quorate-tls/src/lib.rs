@@ -93,7 +93,7 @@ fn identity(
     key: &[u8],
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Unusable> {
     let chain = pem::chain("client certificate", certificate)?;
-    let no_key = || Unusable::new("client key", "it is no private key in PEM format");
+    let no_key = || Unusable::new("client key", "it is not a private key in PEM format");
     Ok((chain, private_key(key).ok_or_else(no_key)?))
 }
 
@@ -118,7 +118,7 @@ mod tests {
         };
         assert_eq!(
             message(&pem),
-            "the client key is not usable: it is no private key in PEM format"
+            "the client key is not usable: it is not a private key in PEM format"
         );
         // One file may have both.
         assert_eq!(

@@ -180,7 +180,11 @@ impl BackupArgument {
         }
         let absolute = |folder: &PathBuf| {
             std::path::absolute(folder).map_err(|error| {
-                Failure::doing(Exit::Unexpected, "there is no working directory", &error)
+                Failure::doing(
+                    Exit::Unexpected,
+                    "could not read the working directory",
+                    &error,
+                )
             })
         };
         Ok(BackupPlace {

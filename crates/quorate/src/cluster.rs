@@ -128,7 +128,11 @@ impl ClusterFile {
             }
         })?;
         let path = std::path::absolute(file).map_err(|error| {
-            Failure::doing(Exit::Unexpected, "there is no working directory", &error)
+            Failure::doing(
+                Exit::Unexpected,
+                "could not read the working directory",
+                &error,
+            )
         })?;
         let mut asked = None;
         let read = spec::parse_with(
@@ -377,7 +381,11 @@ impl Configured {
     pub fn read(file: &Path, console: &mut Console) -> Result<Self, Failure> {
         let text = text_file::read("the cluster file", file)?;
         let path = std::path::absolute(file).map_err(|error| {
-            Failure::doing(Exit::Unexpected, "there is no working directory", &error)
+            Failure::doing(
+                Exit::Unexpected,
+                "could not read the working directory",
+                &error,
+            )
         })?;
         let mut configuration = None;
         let read = spec::parse_with(&text, &file.display().to_string(), |directory| {
@@ -459,7 +467,11 @@ pub fn own_binary(control: Option<&Control>) -> Result<NodeBinary, Failure> {
         return Ok(own.clone());
     }
     let path = std::env::current_exe().map_err(|error| {
-        Failure::doing(Exit::Unexpected, "could not find our own binary", &error)
+        Failure::doing(
+            Exit::Unexpected,
+            "could not find the quorate binary",
+            &error,
+        )
     })?;
     let own = match control {
         Some(control) => NodeBinary::open_cached(&path, control),

@@ -192,7 +192,7 @@ fn log(filter: &str, console: &mut Console) {
         Ok(filter) => filter,
         Err(error) => {
             console.warn(format!(
-                "the log filter `{}` is not understood: {error}",
+                "the log filter `{}` is invalid: {error}",
                 quorate_base::escape::line(filter)
             ));
             return;

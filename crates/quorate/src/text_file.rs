@@ -93,7 +93,7 @@ pub fn json_error(error: &serde_json::Error) -> String {
     let said = quorate_base::escape::line(&error.to_string());
     match said.starts_with("invalid") || said.starts_with("unknown variant") {
         true => format!(
-            "line {}, column {} is not what was expected there",
+            "line {}, column {} has unexpected content",
             error.line(),
             error.column()
         ),

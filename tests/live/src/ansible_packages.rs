@@ -198,7 +198,7 @@ fn wrong(stage: &mut Stage, hosts: &Bare, repositories: &Repositories, file: &st
     );
     for (told, what, why) in [
         (Told::Earlier, "has another version", "seen 1.35.3-1.1"),
-        (Told::Nothing, "does not answer", "whether it is reached"),
+        (Told::Nothing, "does not answer", "this host can reach it"),
     ] {
         repositories.tell(told);
         let refused = stage.quorate(&["apply", "--yes", "-f", file])?;

@@ -137,7 +137,7 @@ fn refused(stage: &mut Stage, file: &str, hosts: &Bare) -> Result<()> {
     );
     stage.check(
         "and it is said why",
-        said(&broken).contains("not healthy to begin with"),
+        said(&broken).contains("not healthy before the test"),
     );
     hosts.power_on("cp-3")?;
     healthy(stage, file, Duration::from_secs(180))

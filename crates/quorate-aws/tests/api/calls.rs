@@ -259,7 +259,7 @@ async fn rules_are_read() {
     let err = aws.security_group_rules(&["sg-1"], SOON).await.unwrap_err();
     assert!(
         err.to_string()
-            .contains("rule `sgr-3` has not exactly one other side"),
+            .contains("rule `sgr-3` must have exactly one source or destination"),
         "{err}"
     );
 }
@@ -278,7 +278,7 @@ async fn a_list_without_end_ends() {
     assert!(matches!(err, AwsError::Unfit { .. }), "{err:?}");
     assert!(
         err.to_string()
-            .contains("`NextMarker` leads back to a page that was read already"),
+            .contains("`NextMarker` repeats an earlier page"),
         "{err}"
     );
     assert_eq!(services.network.take_seen().len(), 2);

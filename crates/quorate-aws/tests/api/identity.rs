@@ -303,7 +303,7 @@ async fn a_place_that_does_not_work_is_no_reason_to_be_somebody_else() {
         (&b"\xff\xfe[\0d\0"[..], "cannot read "),
         (
             b"[default]\nwJalrXUtnFEMI\n",
-            "credentials is not a file of profiles: ",
+            "credentials is not a valid AWS profile file: ",
         ),
     ] {
         std::fs::write(home.0.path().join(".aws/credentials"), text).unwrap();
@@ -434,7 +434,7 @@ async fn a_container_has_a_role() {
     std::fs::write(file.path(), "Basic abc\n").unwrap();
     let err = identity(&network, &with(&full)).await.unwrap_err();
     let text = format!("{err} {err:?}");
-    assert!(text.contains("characters that a header cannot"), "{text}");
+    assert!(text.contains("invalid in an HTTP header"), "{text}");
     assert!(!text.contains("abc"), "{text}");
     let plain = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://192.0.2.1/")];
     let err = identity(&network, &with(&plain)).await.unwrap_err();

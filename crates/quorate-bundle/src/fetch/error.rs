@@ -45,7 +45,7 @@ pub enum FetchError {
         err: io::Error,
     },
     /// The HTTP exchange failed.
-    #[error("the exchange with {url} failed")]
+    #[error("the request to {url} failed")]
     Exchange {
         /// The URL.
         url: String,
@@ -99,7 +99,7 @@ pub enum FetchError {
     },
     /// The content does not match its digest.
     #[error(
-        "{url} has sha256 {found}, expected {expected}: the content was changed or damaged; it was thrown away"
+        "{url} has sha256 {found}, expected {expected}: the content was changed or damaged; the download was discarded"
     )]
     Digest {
         /// The URL.

@@ -82,11 +82,9 @@ impl Url {
         let next = match location.starts_with('/') && !location.starts_with("//") {
             true => self.with_path(location)?,
             false => {
-                let uri: Uri = location
-                    .parse()
-                    .map_err(|_| refuse("to something that is not an address"))?;
+                let uri: Uri = location.parse().map_err(|_| refuse("to an invalid URL"))?;
                 if uri.authority().is_none() {
-                    return Err(refuse("to something that is not a full address"));
+                    return Err(refuse("to an incomplete URL"));
                 }
                 Self(uri)
             }

@@ -29,7 +29,7 @@ async fn a_plan_that_breaks_a_rule_is_refused_and_touches_nothing() {
     assert_eq!(
         refusals,
         [Refusal::UnsoundPlan {
-            findings: vec!["stage 2: cp-2 hands something over to itself".into()]
+            findings: vec!["stage 2: cp-2 transfers secrets to itself".into()]
         }]
     );
     assert!(refusals[0].to_string().contains("please report it"));
@@ -285,7 +285,7 @@ async fn an_end_state_that_falls_again_and_again_is_a_fault() {
     };
     assert_eq!(
         error,
-        "it stood 3 times in this run and fell again each time"
+        "the step succeeded 3 times in this run, but its result did not last"
     );
 }
 

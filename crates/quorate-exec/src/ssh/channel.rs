@@ -283,7 +283,9 @@ pub(crate) async fn greeting(
                     Ok(None)
                 } else {
                     Err(SshFailure::NotGreeted {
-                        seen: escape::line(&format!("that of `{answering}` instead of `{hash}`")),
+                        seen: escape::line(&format!(
+                            "binary `{answering}` responded instead of `{hash}`"
+                        )),
                     })
                 };
             }
@@ -296,7 +298,7 @@ pub(crate) async fn greeting(
     }
     Err(SshFailure::NotGreeted {
         seen: format!(
-            "{LINES_BEFORE_MAX} other lines, the last one `{}`",
+            "the login printed {LINES_BEFORE_MAX} other lines, the last one `{}`",
             escape::line(&before)
         ),
     })

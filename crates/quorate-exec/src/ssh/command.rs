@@ -226,7 +226,7 @@ impl Control {
             return Err(SetupError::Unusable {
                 what: "the user",
                 value: quorate_base::escape::line(&access.user),
-                rule: "has to be of visible ASCII characters and not begin with `-`",
+                rule: "must consist of visible ASCII characters and not begin with `-`",
             });
         }
         options.extend([
@@ -284,10 +284,10 @@ pub(super) fn quoted(what: &'static str, path: &Path) -> Result<String, SetupErr
     };
     let text = path
         .to_str()
-        .ok_or_else(|| unusable("has to be of UTF-8 characters"))?;
+        .ok_or_else(|| unusable("must be valid UTF-8"))?;
     if text.chars().any(|c| c.is_control() || "\"\\$".contains(c)) {
         return Err(unusable(
-            "must not hold quotes, `\\`, `$` or control characters",
+            "must not contain quotes, `\\`, `$` or control characters",
         ));
     }
     if !path.is_absolute() {

@@ -128,7 +128,7 @@ pub enum SshFailure {
         seen: String,
     },
     /// Another program than the `quorate` binary responds.
-    #[error("expected the greeting of Quorate on the host, seen {seen}")]
+    #[error("Quorate did not start on the host: {seen}")]
     NotGreeted {
         /// Its output, escaped and shortened.
         seen: String,
@@ -234,8 +234,8 @@ impl SshFailure {
             lines => (false, lines.last().copied()),
         };
         let detail = last.cloned().unwrap_or_else(|| match code {
-            Some(code) => format!("ssh ended with code {code} and said nothing"),
-            None => "ssh ended without saying why".into(),
+            Some(code) => format!("ssh exited with code {code} and no message"),
+            None => "ssh exited without a message".into(),
         });
         if code != Some(255) {
             // Another exit code than 255 comes from the command on the host, and so do the messages.
@@ -397,7 +397,7 @@ mod tests {
             255,
             "",
             SshFailure::Lost {
-                detail: "ssh ended with code 255 and said nothing".into(),
+                detail: "ssh exited with code 255 and no message".into(),
             },
         );
         // Control characters from a host never reach a terminal.

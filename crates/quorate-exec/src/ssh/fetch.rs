@@ -130,7 +130,7 @@ pub(super) async fn greeted(process: &mut Process, hash: &str) -> Result<(), Ssh
         Ok(Ok(None)) => {}
         Ok(Ok(Some(_))) => {
             return Err(SshFailure::NotGreeted {
-                seen: "that it is not there any more".into(),
+                seen: "its binary was deleted".into(),
             });
         }
         Ok(Err(failure)) => return Err(failure),
@@ -155,7 +155,7 @@ pub(super) async fn download(
         Err(Broken::Here(error)) => return Err(here(partial.path())(error)),
         Err(Broken::Stalled) => {
             return Err(SshFailure::TimedOut {
-                detail: format!("{DOING}: nothing came for {} s", STALL_MAX.as_secs()),
+                detail: format!("{DOING}: no data received for {} s", STALL_MAX.as_secs()),
             });
         }
         // The host ended the transfer early. Its own error explains why.
@@ -163,7 +163,7 @@ pub(super) async fn download(
             process.success(DOING).await?;
             return Err(SshFailure::NotUnderstood {
                 expected: "a whole backup",
-                seen: "the end of it before there was one".into(),
+                seen: "a truncated one".into(),
             });
         }
         Err(Broken::Senseless(seen)) => {
@@ -174,7 +174,7 @@ pub(super) async fn download(
         }
     };
     process.success(DOING).await?;
-    progress("reading back what arrived".into());
+    progress("verifying the received file".into());
     let (bytes, sha256) = read_back(&mut file).await.map_err(here(partial.path()))?;
     if (bytes, &sha256) != (taken.bytes, &taken.sha256) {
         return Err(SshFailure::Damaged {
@@ -262,7 +262,9 @@ async fn take(
         let part = &mut part[..length as usize];
         fill(from, part).await?;
         if bytes == 0 && !part.starts_with(AGE) {
-            return Err(Broken::Senseless("what is not sealed with age".into()));
+            return Err(Broken::Senseless(
+                "data that is not encrypted with age".into(),
+            ));
         }
         digest.update(&*part);
         bytes += u64::from(length);
@@ -279,7 +281,7 @@ async fn take(
     let seen = digest.finalize();
     if u64::from_be_bytes(said) != bytes || sum != seen.as_slice() || bytes == 0 {
         return Err(Broken::Senseless(
-            "other bytes than the host says it gave".into(),
+            "data that does not match the host's checksum".into(),
         ));
     }
     // Only `flush` reports an error of the last write.

@@ -165,7 +165,7 @@ impl Way<'_> {
         if let Some(odd) = images.iter().find(|image| !is_reference(image)) {
             return Err(SshFailure::Command {
                 doing: "reading the cluster's images".into(),
-                detail: format!("`{}` is no image reference", escape::line(odd)),
+                detail: format!("`{}` is not an image reference", escape::line(odd)),
             });
         }
         let lacking = self.pull(images, progress).await?;
@@ -241,7 +241,7 @@ impl Way<'_> {
         let greeted = timeout(GREETING_MAX, greeting(&mut process, self.hash)).await;
         if greeted.map_err(|_| late(GREETING_MAX))??.is_some() {
             return Err(SshFailure::NotGreeted {
-                seen: "that it is not there any more".into(),
+                seen: "its binary was deleted".into(),
             });
         }
         let mut lacking = Vec::new();
@@ -263,7 +263,7 @@ impl Way<'_> {
                 }
                 _ => {
                     return Err(SshFailure::NotUnderstood {
-                        expected: "what became of an image",
+                        expected: "the result of an image pull",
                         seen: escape::line(&line),
                     });
                 }
@@ -282,7 +282,7 @@ impl Way<'_> {
     ) -> Result<(), Failed> {
         let stalled = || SshFailure::TimedOut {
             detail: format!(
-                "transferring {image}: nothing moved for {} s",
+                "transferring {image}: no progress for {} s",
                 STALL_MAX.as_secs()
             ),
         };

@@ -90,11 +90,7 @@ async fn send(
         detail: format!("failed to read `{}`: {error}", what.path.display()),
     };
     let stalled = || SshFailure::TimedOut {
-        detail: format!(
-            "{}: nothing moved for {} s",
-            what.doing,
-            STALL_MAX.as_secs()
-        ),
+        detail: format!("{}: no progress for {} s", what.doing, STALL_MAX.as_secs()),
     };
     let mut file = File::open(&what.path).await.map_err(here)?;
     let mut process = Process::start(control, access, script)?;
@@ -187,13 +183,13 @@ impl LocalBundle {
         let mut files = Vec::new();
         for file in parsed.files {
             if !is_plain(&file.path) {
-                return Err(here("a file has a name that is none", &manifest));
+                return Err(here("a file has an invalid name", &manifest));
             }
             let path = dir.join(&file.path);
             let metadata = std::fs::metadata(&path)
                 .map_err(|error| here(&format!("a file is missing ({error})"), &path))?;
             if !metadata.is_file() || metadata.len() != file.size {
-                return Err(here("a file is not what the manifest says", &path));
+                return Err(here("a file does not match the manifest", &path));
             }
             use std::os::unix::fs::PermissionsExt as _;
             files.push(BundleFile {
@@ -382,7 +378,7 @@ mod tests {
         assert!(error.contains("expected bundle abc"), "{error}");
         std::fs::write(dir.path().join("bin/kubelet"), "longer").unwrap();
         let error = LocalBundle::open(dir.path(), &id).unwrap_err().to_string();
-        assert!(error.contains("not what the manifest says"), "{error}");
+        assert!(error.contains("does not match the manifest"), "{error}");
         std::fs::remove_file(dir.path().join("bin/kubelet")).unwrap();
         let error = LocalBundle::open(dir.path(), &id).unwrap_err().to_string();
         assert!(error.contains("a file is missing"), "{error}");

@@ -195,6 +195,6 @@ pub async fn bundle() {
     std::fs::write(dir.join("bin/kubeadm"), "other").expect("written");
     let (end, _) = deliver().await;
     let error = end.expect_err("refused here").to_string();
-    assert!(error.contains("not what the manifest says"), "{error}");
+    assert!(error.contains("does not match the manifest"), "{error}");
     rig.end().await;
 }

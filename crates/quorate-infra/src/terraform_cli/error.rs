@@ -14,7 +14,7 @@ pub enum Error {
     NoDirectory(PathBuf),
     /// Neither program is installed.
     #[error(
-        "expected `terraform` or `tofu` on the PATH, found neither\nhint: {PROGRAM} names it where it is elsewhere"
+        "expected `terraform` or `tofu` on the PATH, found neither\nhint: {PROGRAM} sets another path"
     )]
     NoProgram,
     /// A variable adds arguments to every command.
@@ -35,7 +35,7 @@ pub enum Error {
     },
     /// The program did not describe itself or a plan.
     #[error("`{}` did not report {what}{}", .program.display(), match .source {
-        QueryError::Failed(_) => "\nhint: `terraform init` comes first, in that directory",
+        QueryError::Failed(_) => "\nhint: run `terraform init` in that directory first",
         _ => "",
     })]
     Query {
@@ -49,7 +49,7 @@ pub enum Error {
     /// The output `quorate_cluster` is not readable.
     #[error("could not read the output `quorate_cluster` of `{}`{}", .directory.display(), match .source {
         QueryError::TimedOut { .. } => "\nhint: the state's backend may not answer: run `terraform output quorate_cluster` in that directory",
-        QueryError::Failed(_) => "\nhint: `terraform init` and `terraform apply` come first, in that directory",
+        QueryError::Failed(_) => "\nhint: run `terraform init` and `terraform apply` in that directory first",
         _ => "",
     })]
     Output {

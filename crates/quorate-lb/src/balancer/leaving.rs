@@ -38,7 +38,7 @@ impl Balancer {
                 warn!(
                     backend = backend.name,
                     connections = backend.live(),
-                    "drained long enough: reset"
+                    "drain timed out: resetting the remaining connections"
                 );
                 mailboxes
                     .iter()

@@ -94,7 +94,7 @@ impl Config {
             (Some(_), true) => Err(ConfigError::Value {
                 path: path.to_owned(),
                 key: "health.insecure_skip_verify".into(),
-                expected: "false where `health.ca_file` is given: one of them is not meant".into(),
+                expected: "false where `health.ca_file` is given: they exclude each other".into(),
                 found: "true".into(),
             }),
             (None, false) if !self.backends.is_empty() => Err(ConfigError::Value {

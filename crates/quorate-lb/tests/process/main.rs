@@ -284,11 +284,7 @@ async fn a_life() {
         other => panic!("{other:?}"),
     }
     assert_eq!(names(&rig.status().await), ["a", "b"]);
-    assert!(
-        rig.log().contains("configuration not taken"),
-        "{}",
-        rig.log()
-    );
+    assert!(rig.log().contains("reload failed"), "{}", rig.log());
 
     // Start and end a drain through the socket.
     let drain = |force| Request::Drain {

@@ -37,7 +37,7 @@ impl Phase {
     /// The phase as text, worded to be followed by an item.
     pub fn as_str(self) -> &'static str {
         match self {
-            Phase::Waiting => "waiting for another command that makes it",
+            Phase::Waiting => "waiting for another command that builds it",
             Phase::Downloading => "downloading",
             Phase::Extracting => "extracting",
             Phase::Unpacking => "unpacking",

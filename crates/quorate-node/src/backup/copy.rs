@@ -196,7 +196,7 @@ impl Offer {
     fn check(&self, store: &Store, own: &Terms) -> Result<(), &'static str> {
         let summary = &self.record.summary;
         if !summary.is_plausible() || summary.cluster != store.cluster {
-            Err("it is no backup of this cluster")
+            Err("it is not a backup of this cluster")
         } else if self.terms.cluster_id != own.cluster_id {
             Err("its node belongs to another etcd cluster, such as the one before a restore")
         } else if self.terms.schedule != own.schedule {

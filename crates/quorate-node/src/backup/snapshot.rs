@@ -150,7 +150,7 @@ async fn verified(path: PathBuf, bytes: u64) -> Result<String, ActionError> {
     let read = move || -> Result<String, FileError> {
         let there = fs::metadata(&path).map_err(FileError::new("look at", &path))?;
         if there.len() != bytes || bytes <= SUM {
-            return Err(FileError::senseless(&path, "the snapshot is not whole"));
+            return Err(FileError::senseless(&path, "the snapshot is incomplete"));
         }
         let file = fs::File::open(&path).map_err(FileError::new("read", &path))?;
         let mut end = [0u8; SUM as usize];
@@ -159,7 +159,7 @@ async fn verified(path: PathBuf, bytes: u64) -> Result<String, ActionError> {
         if sum_of_first(&path, bytes - SUM)? != end {
             return Err(FileError::senseless(
                 &path,
-                "the snapshot has another hash than it says",
+                "the snapshot does not match its checksum",
             ));
         }
         Ok(facts::hex(&end))

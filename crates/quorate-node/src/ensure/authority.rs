@@ -98,7 +98,7 @@ fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
         ActionError::unexpected(
             format!("a machine `{}` in the cluster file", work.node),
             "no such machine",
-            "look whether this host belongs to this cluster",
+            "check whether this host belongs to this cluster",
         )
     })?;
     let settings = ClusterSettings {

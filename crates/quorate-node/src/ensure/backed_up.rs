@@ -174,7 +174,7 @@ async fn objects(paths: &Paths, client: &Client) -> Result<OriginalObjects, Acti
     let (endpoint, adopted) = understood.ok_or_else(|| {
         ActionError::unexpected(
             "a configuration that kubeadm wrote",
-            "kubeadm-config is something else, or is not there",
+            "kubeadm-config is missing or has an unknown format",
             "look at `kubectl -n kube-system get configmap kubeadm-config -o yaml`",
         )
     })?;

@@ -49,7 +49,7 @@ impl Act for state::Certificates {
         let node = &self.node;
         if facts::authority_digest(work.paths)?.is_none() {
             return Err(ActionError::unexpected(
-                "a whole CA set on this host",
+                "a complete set of CAs on this host",
                 "there is none",
                 "run `quorate apply` again",
             ));

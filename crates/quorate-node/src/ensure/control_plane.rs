@@ -40,6 +40,6 @@ pub(super) fn rendered_nothing(name: &str) -> ActionError {
     ActionError::unexpected(
         format!("kubeadm to render {name}.yaml"),
         "no such file in its output",
-        "look whether the bundle's kubeadm is the version of the cluster file",
+        "check whether the bundle's kubeadm is the version of the cluster file",
     )
 }

@@ -84,7 +84,7 @@ fn mark(object: &Value) -> Value {
 /// Creates the rule if it is missing. kubeadm creates it with a new cluster and during upgrades. Clusters that were upgraded with other tools may
 /// lack it, and then this host's API server serves no logs. An existing rule stays unchanged.
 async fn allow_kubelets(client: &Client) -> Result<(), ActionError> {
-    let doing = "letting the apiserver talk to kubelets";
+    let doing = "authorizing the API server to access kubelets";
     let path = format!("{BINDINGS}/{KUBELET_CLIENT}");
     let there = clients::present(client.get(&path, ANSWER_WITHIN).await);
     if there.map_err(ActionError::kube(doing))?.is_some() {

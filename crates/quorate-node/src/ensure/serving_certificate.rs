@@ -49,7 +49,7 @@ impl Act for state::ServingCertificate {
                 return Err(ActionError::unexpected(
                     "kubeadm to issue a certificate with all names",
                     "some are missing from it",
-                    "look whether this host's kubeadm is the cluster's version",
+                    "check whether this host's kubeadm is the cluster's version",
                 ));
             }
             put(paths, &staging)?;

@@ -517,7 +517,7 @@ mod tests {
         let missing = seen("nodes", called(&long).map_err(NodesError::from));
         let missing = missing.get().unwrap_err().to_string();
         assert!(
-            missing.contains("a name that no host can have"),
+            missing.contains("a name that is not a valid host name"),
             "{missing}"
         );
         assert!(missing.contains(&long), "{missing}");

@@ -157,7 +157,7 @@ fn fsync_p99_ms(text: &str) -> Result<u64, Missing> {
     };
     if total < f64::from(FSYNCS_MIN) {
         return Err(Missing::no_answer(
-            "how fast etcd's disk is",
+            "etcd's disk latency",
             format!("{total} syncs since etcd started, {FSYNCS_MIN} are needed"),
         ));
     }

@@ -15,7 +15,7 @@ pub(crate) enum NodesError {
     Api(#[from] KubeError),
     /// The name of a node is not valid in a cluster file. If Quorate ignored this node, it would lose its connection when all others are switched to
     /// another address.
-    #[error("a node of the cluster has a name that no host can have")]
+    #[error("a node of the cluster has a name that is not a valid host name")]
     Name(#[from] NameError),
 }
 

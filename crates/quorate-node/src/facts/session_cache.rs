@@ -66,7 +66,7 @@ impl SessionCache {
         let Some(term) = term else {
             *memory = None;
             return Seen::Unknown(Missing::unreadable(
-                "who is active",
+                "etcd's active peers",
                 "only the leader has contact with all members",
             ));
         };

@@ -310,7 +310,7 @@ fn health(convergence: &Convergence<'_>, draft: &mut Draft) -> Result<(), Refusa
         }
         let member = quorum.by_peer_url(&convergence.peer(node).peer_url());
         if !member.is_some_and(|(id, member)| !member.learner && quorum.healthy.contains(&id)) {
-            block(draft, node, "it is no healthy etcd voter".into());
+            block(draft, node, "it is not a healthy etcd voter".into());
         }
         for (name, pod) in facts.static_pods.get()? {
             if let StaticPod::Failing { error } | StaticPod::NotStarted { error } = pod {

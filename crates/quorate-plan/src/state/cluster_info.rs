@@ -48,7 +48,7 @@ impl EndState for ClusterInfo {
             found.note(
                 format_args!("cluster-info for token {token}"),
                 "signed",
-                "not, or for another text",
+                "a missing or outdated signature",
             );
         }
         Ok(())

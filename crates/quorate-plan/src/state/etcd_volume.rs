@@ -83,7 +83,7 @@ impl EndState for EtcdVolume {
                     found.note(
                         format_args!("mount of {device}"),
                         "at every boot, before the kubelet",
-                        "not set up so",
+                        "no such mount unit",
                     );
                 }
                 return Ok(());
@@ -101,7 +101,7 @@ impl EndState for EtcdVolume {
             found.note(
                 format_args!("data of an earlier machine on {device}"),
                 "archived",
-                "as it was left",
+                "still in place",
             );
         }
         if let Some(obstacle) = volume.obstacle().filter(|_| volume.hides) {

@@ -61,7 +61,7 @@ impl EndState for Proxy {
         match own.began_with.get()?.get("kube-proxy") {
             Some(Some(began)) if began.iter().eq([server]) => {}
             Some(Some(began)) => found.note(BEGAN, server, connections::list(began)),
-            Some(None) => found.note(BEGAN, server, "what was changed since"),
+            Some(None) => found.note(BEGAN, server, "a file that has changed since"),
             None => found.note(BEGAN, server, "nothing"),
         }
         connections::connected(found, "kube-proxy", via, facts)

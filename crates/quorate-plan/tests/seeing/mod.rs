@@ -265,7 +265,10 @@ pub fn seen(text: &str) -> Observation {
                 let others = connected.iter().copied();
                 Seen::now(others.filter(|other| *other != id(word.name)).collect())
             } else {
-                Seen::Unknown(Missing::unreadable("who is active", "it does not lead"))
+                Seen::Unknown(Missing::unreadable(
+                    "etcd's active peers",
+                    "it does not lead",
+                ))
             },
             linearizable: leader.is_some() && !word.learner,
             members: if word.learner {

@@ -214,7 +214,7 @@ impl World {
                 Seen::now(received.map(|(_, member)| member).collect())
             } else {
                 Seen::Unknown(Missing::unreadable(
-                    "who is active",
+                    "etcd's active peers",
                     "only the leader has contact with all members",
                 ))
             },

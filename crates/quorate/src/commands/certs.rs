@@ -125,8 +125,10 @@ fn chosen(spec: &Spec, named: &[NodeName]) -> Result<Vec<NodeName>, Failure> {
     let all = &spec.control_plane;
     if let Some(other) = named.iter().find(|node| !all.contains_key(*node)) {
         let names: Vec<&str> = all.keys().map(NodeName::as_str).collect();
-        return Err(Failure::usage(format!("{other} is no control-plane node"))
-            .hint(format!("the cluster file names {}", names.join(", "))));
+        return Err(
+            Failure::usage(format!("{other} is not a control-plane node"))
+                .hint(format!("the cluster file names {}", names.join(", "))),
+        );
     }
     let chosen = all
         .keys()

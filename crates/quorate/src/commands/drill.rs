@@ -128,7 +128,7 @@ fn named(arguments: &RunArguments, cluster: &ClusterFile) -> Result<bool, Failur
         None => Ok(false),
         Some(name) if *name == cluster.spec.name => Ok(true),
         Some(name) => Err(Failure::usage(format!(
-            "the cluster file is of `{}`, not of `{name}`",
+            "the cluster file describes `{}`, not `{name}`",
             cluster.spec.name
         ))),
     }
@@ -174,7 +174,7 @@ fn write(arguments: &RunArguments, report: &Report, console: &mut Console) -> Re
     } else {
         Err(Failure::new(
             Exit::InvariantBroken,
-            "a rule of the failure test was broken",
+            "the cluster did not pass the failure test",
         ))
     }
 }

@@ -245,7 +245,11 @@ backups: { everyHours: 12, keep: 5 }
     if let Some(bundle) = &arguments.bundle {
         // Paths in the cluster file are relative to its folder, which may differ from the working directory.
         let absolute = std::path::absolute(bundle).map_err(|error| {
-            Failure::doing(Exit::Unexpected, "there is no working directory", &error)
+            Failure::doing(
+                Exit::Unexpected,
+                "could not read the working directory",
+                &error,
+            )
         })?;
         let path = absolute.to_str().ok_or_else(|| {
             Failure::usage(format!(

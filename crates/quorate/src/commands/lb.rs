@@ -135,13 +135,21 @@ fn unit(arguments: &UnitArguments, console: &mut Console) -> Result<(), Failure>
     let program = match &arguments.program {
         Some(program) => program.clone(),
         None => std::env::current_exe().map_err(|error| {
-            Failure::doing(Exit::Unexpected, "could not find our own binary", &error)
+            Failure::doing(
+                Exit::Unexpected,
+                "could not find the quorate binary",
+                &error,
+            )
         })?,
     };
     // A systemd unit needs absolute paths.
     let absolute = |path: &std::path::Path| {
         std::path::absolute(path).map_err(|error| {
-            Failure::doing(Exit::Unexpected, "there is no working directory", &error)
+            Failure::doing(
+                Exit::Unexpected,
+                "could not read the working directory",
+                &error,
+            )
         })
     };
     let text = quorate_lb::unit(&absolute(&program)?, &absolute(&arguments.config)?)
@@ -163,8 +171,13 @@ async fn ask(socket: &SocketArgument, request: &Request) -> Result<Response, Fai
 }
 
 async fn serve(arguments: &RunArguments) -> Result<(), Failure> {
-    let shutdown = quorate_lb::terminated()
-        .map_err(|error| Failure::doing(Exit::Unexpected, "could not listen to signals", &error))?;
+    let shutdown = quorate_lb::terminated().map_err(|error| {
+        Failure::doing(
+            Exit::Unexpected,
+            "could not install signal handlers",
+            &error,
+        )
+    })?;
     quorate_lb::run(&arguments.config, shutdown)
         .await
         .map_err(|error| {

@@ -46,6 +46,8 @@ pub(super) fn check(spec: &Spec, node: &NodeName) -> Result<(), Failure> {
     if spec.control_plane.contains_key(node) || spec.workers.contains_key(node) {
         return Ok(());
     }
-    Err(Failure::usage(format!("{node} is no node of this cluster"))
-        .hint("`quorate hosts` lists the hosts; load balancer hosts are no nodes"))
+    Err(
+        Failure::usage(format!("{node} is not a node of this cluster"))
+            .hint("`quorate hosts` lists the hosts; load balancer hosts are not nodes"),
+    )
 }

@@ -100,7 +100,9 @@ async fn run_command(
     let ended: Pin<Box<dyn Future<Output = Exit> + '_>> = Box::pin(run_in(all, console, reach));
     match ended.await {
         Exit::Done => Ok(()),
-        exit => Err(Failure::silent(exit)
-            .hint("`quorate quickstart` continues there when the cause is gone")),
+        exit => {
+            Err(Failure::silent(exit)
+                .hint("`quorate quickstart` continues after you fix the cause"))
+        }
     }
 }

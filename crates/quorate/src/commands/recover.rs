@@ -167,7 +167,7 @@ fn survivors<'a>(
         all_respond(intent, seen)?;
         let (message, hint) = match only {
             Some(node) => (
-                format!("{node} is no control-plane node with etcd data"),
+                format!("{node} is not a control-plane node with etcd data"),
                 "without --from, Quorate compares all survivors",
             ),
             None => (

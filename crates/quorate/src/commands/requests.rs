@@ -264,7 +264,7 @@ pub(super) fn ended(verdict: Verdict, console: &mut Console) -> Failure {
             Failure::silent(Exit::Refused)
         }
         Verdict::Unknown { missing } => {
-            let mut failure = Failure::new(Exit::Unknown, "could not check what is next");
+            let mut failure = Failure::new(Exit::Unknown, "could not determine the next step");
             failure.causes = missing.iter().map(|one| escape::text(one)).collect();
             failure.hint("`quorate status` shows the current state; run the playbook again later")
         }
@@ -278,7 +278,7 @@ pub(super) fn ended(verdict: Verdict, console: &mut Console) -> Failure {
             ),
         ),
         Verdict::Done | Verdict::More | Verdict::Stopped { .. } => {
-            unreachable!("nothing was run that could end so")
+            unreachable!("only a run has this result")
         }
     }
 }

@@ -74,7 +74,7 @@ pub fn text(report: &Report<'_>, paint: Paint) -> String {
         let earlier = finding.code.json_name();
         if earlier != finding.code.name() {
             let note = paint.paint(Style::Bold, "note:");
-            out += &format!("    {note} formerly {word}[{earlier}], and still so in JSON\n");
+            out += &format!("    {note} formerly {word}[{earlier}], which JSON still uses\n");
         }
     }
     let mut rest: BTreeMap<String, usize> = BTreeMap::new();

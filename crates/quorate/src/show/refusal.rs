@@ -22,7 +22,7 @@ pub fn text(refusal: &Refusal, paint: Paint) -> String {
     // A script that searches the output for the earlier name still finds it.
     if code.json_name() != code.name() {
         out += &format!(
-            "    {} formerly refused[{}], and still so in JSON\n",
+            "    {} formerly refused[{}], which JSON still uses\n",
             paint.paint(Style::Bold, "note:"),
             code.json_name()
         );

@@ -164,7 +164,7 @@ async fn a_damaged_or_unfit_backup_is_not_stored() {
         (|pair| pair.offer.record.bytes = 1 << 50, "MiB free"),
         (
             |pair| pair.to.cluster = "other".parse().unwrap(),
-            "no backup of this cluster",
+            "not a backup of this cluster",
         ),
     ];
     for (change, why) in changes {

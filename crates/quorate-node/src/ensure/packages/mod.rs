@@ -48,7 +48,7 @@ pub(super) async fn install(
 ) -> Result<BTreeMap<String, String>, ActionError> {
     if packages.official.is_none() && Format::of(work.paths) != Some(Format::Deb) {
         return Err(ActionError::unexpected(
-            "a Debian system or its kin, with `apt-get`",
+            "a Debian-based system, with `apt-get`",
             "there is none here",
             "let `components.source` be `official`, which also works with dnf, or `bundle`, which needs no packages",
         ));

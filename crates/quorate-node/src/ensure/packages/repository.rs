@@ -115,7 +115,7 @@ impl Repository {
                 format!("the package repository {url}"),
                 said,
                 format!(
-                    "look on this host whether it is reached (`curl -I`), and whether `{group}.repository` is right"
+                    "check that this host can reach it (`curl -I`), and that `{group}.repository` is right"
                 ),
             );
         }

@@ -179,7 +179,7 @@ async fn what_cannot_be_installed() {
             fails(
                 "E: Failed to fetch http://packages.example.org/deb/InRelease  Could not connect",
             ),
-            "look on this host whether it is reached",
+            "check that this host can reach it",
         ),
         (
             "apt-cache",

@@ -474,13 +474,13 @@ fn expiring(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missi
     Ok(())
 }
 
-/// The remaining validity as text: `it ends in 3 days`.
+/// The remaining validity as text: `it expires in 3 days`.
 pub(super) fn validity(days: i64) -> String {
     match days {
         ..0 => "it has ended".into(),
         0 => "it ends today".into(),
-        1 => "it ends in a day".into(),
-        days => format!("it ends in {days} days"),
+        1 => "it expires in a day".into(),
+        days => format!("it expires in {days} days"),
     }
 }
 

@@ -66,7 +66,7 @@ pub(in crate::commands) async fn create(
         .filter(|node| !nodes.contains_key(*node))
     {
         return Err(Failure::usage(format!(
-            "{other} is no control-plane node of this cluster"
+            "{other} is not a control-plane node of this cluster"
         )));
     }
     let bucket = arguments.bucket.open(&cluster.spec.name).await?;
