@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Intent, MemberId, NodeName, Observation,
-    observation::{ApiView, Target},
+    observation::{ApiView, HostFacts, Target},
     quorum::{Quorum, needed},
-    seen::Missing,
+    seen::{Missing, Why},
     spec::{BalancerSpec, Cni},
     state::ADOPTED,
 };
@@ -183,6 +183,22 @@ impl Assessment {
     }
 }
 
+/// The facts that a responding host failed to read. The checks that need them skip this host.
+fn unreadable(node: &NodeName, facts: &HostFacts) -> impl Iterator<Item = Missing> {
+    let needed = [
+        facts.machine.get().err(),
+        facts.pki.get().err(),
+        facts.kubeconfigs.get().err(),
+        facts.units.get().err(),
+        facts.balancer.get().err(),
+        facts.endpoint.get().err(),
+    ];
+    // A machine that is not created yet was never asked.
+    let has_failed = |missing: &Missing| missing.why != Why::NotLooked;
+    let failed = needed.into_iter().flatten().filter(has_failed);
+    failed.map(move |missing| missing.on(node))
+}
+
 struct Judge<'a> {
     intent: &'a Intent,
     seen: &'a Observation,
@@ -223,6 +239,7 @@ impl Judge<'_> {
                     continue;
                 }
             };
+            self.unknown.extend(unreadable(node, facts));
             for (file, fault) in facts.manifest_faults.get().into_iter().flatten() {
                 self.problem(
                     node,
@@ -351,7 +368,7 @@ impl Judge<'_> {
                     self.problem(node, "the load balancer is not installed".into());
                     continue;
                 }
-                // The list of unknown facts already has the host itself.
+                // The list of unknown facts already has it.
                 Err(_) => continue,
             };
             if !balancer.active {

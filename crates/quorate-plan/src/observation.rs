@@ -253,16 +253,10 @@ impl Observation {
     }
 }
 
-/// Adds the host's name to a missing fact. A host does not include its own name in its report, and `etcd` alone would be ambiguous.
+/// Adds the host's name to a fact that is missing.
 fn on<T>(node: &NodeName, seen: Seen<T>) -> Seen<T> {
     match seen {
-        Seen::Unknown(mut missing) => {
-            let named = |word: &str| word.trim_matches(',') == node.as_str();
-            if !missing.what.split_whitespace().any(named) {
-                missing.what = format!("{} on {node}", missing.what);
-            }
-            Seen::Unknown(missing)
-        }
+        Seen::Unknown(missing) => Seen::Unknown(missing.on(node)),
         known @ Seen::Known { .. } => known,
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::NodeName;
+
 /// A value that was looked for. `Seen<Option<T>>` can express that something is known to be absent; `Unknown` means that it is not known at all.
 #[must_use = "not knowing has to be handled: use get()?"]
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -90,6 +92,15 @@ pub struct Missing {
 }
 
 impl Missing {
+    /// Adds the name of the host. A host does not include its own name in its report, and `etcd` alone would be ambiguous.
+    pub(crate) fn on(mut self, node: &NodeName) -> Self {
+        let named = |word: &str| word.trim_matches(',') == node.as_str();
+        if !self.what.split_whitespace().any(named) {
+            self.what = format!("{} on {node}", self.what);
+        }
+        self
+    }
+
     /// `what` was not looked for at all.
     pub fn not_looked(what: impl Into<String>) -> Self {
         Self {

@@ -3,7 +3,7 @@
 use quorate_plan::{
     Fence, Intent, Missing, Planning, Seen,
     assessment::{Health, assess},
-    observation::StaticPod,
+    observation::{HostFacts, StaticPod},
     plan,
 };
 use quorate_testkit::{
@@ -303,6 +303,32 @@ fn a_kubelet_that_swap_keeps_from_starting() {
         say(false),
         "cp-2: kubelet is not running (activating/auto-restart): `journalctl -u kubelet` on that host shows why"
     );
+}
+
+#[test]
+fn a_fact_that_a_host_cannot_read_is_not_healthy() {
+    fn failed<T>() -> Seen<T> {
+        Seen::Unknown(Missing::no_answer("a file", "it is damaged"))
+    }
+    let intent = cluster().intent();
+    let healthy = grown(&intent).observe(&intent);
+    let check = |host: &str, damage: fn(&mut HostFacts)| {
+        let mut seen = healthy.clone();
+        let Some(Seen::Known { value: facts, .. }) = seen.hosts.get_mut(&node(host)) else {
+            panic!("{host} responds");
+        };
+        damage(facts);
+        let assessment = assess(&intent, &seen);
+        assert_eq!(assessment.health, Health::Degraded);
+        let expected = Missing::no_answer(format!("a file on {host}"), "it is damaged");
+        assert_eq!(assessment.unknown, [expected]);
+    };
+    check("cp-2", |facts| facts.pki = failed());
+    check("cp-2", |facts| facts.machine = failed());
+    check("w-1", |facts| facts.kubeconfigs = failed());
+    check("w-1", |facts| facts.units = failed());
+    check("w-1", |facts| facts.endpoint = failed());
+    check("lb-1", |facts| facts.balancer = failed());
 }
 
 fn quorate_golden(text: &str, name: &str) {
