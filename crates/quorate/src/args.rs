@@ -1,6 +1,6 @@
 //! Arguments that several commands share. Each command defines its own arguments in [`crate::commands`].
 
-use std::path::PathBuf;
+use std::{ffi::OsString, path::PathBuf};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
@@ -25,6 +25,45 @@ pub struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
+    /// The options of every command.
+    #[command(flatten)]
+    pub global: GlobalArguments,
+}
+
+impl Cli {
+    /// Parses a command line. The commands that run on hosts have a small parser: the tree of all commands would delay each session, and stay in
+    /// the load balancer's heap. Help and errors always come from the complete one.
+    pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        let Ok(HostCli { command, global }) = HostCli::try_parse_from(arguments) else {
+            return Self::try_parse_from(arguments);
+        };
+        let command = match command {
+            HostCommand::Lb(command) => Command::Lb(command),
+            HostCommand::Node(command) => Command::Node(command),
+        };
+        Ok(Self { command, global })
+    }
+}
+
+#[derive(Parser)]
+struct HostCli {
+    #[command(subcommand)]
+    command: HostCommand,
+    #[command(flatten)]
+    global: GlobalArguments,
+}
+
+#[derive(Subcommand)]
+enum HostCommand {
+    #[command(subcommand)]
+    Lb(commands::lb::Command),
+    #[command(subcommand)]
+    Node(commands::node::Command),
+}
+
+/// The options of every command.
+#[derive(Debug, Args)]
+pub struct GlobalArguments {
     /// When to use colours: auto, always or never. NO_COLOR and CLICOLOR_FORCE are respected.
     #[arg(
         long,
@@ -213,4 +252,37 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
         .contains(&seconds)
         .then_some(seconds)
         .ok_or_else(expected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parser_for_hosts_agrees_with_the_complete_one() {
+        let shown = |parsed: Result<Cli, clap::Error>| match parsed {
+            Ok(cli) => format!("{cli:?}"),
+            Err(error) => error.to_string(),
+        };
+        for (line, is_for_hosts) in [
+            ("quorate lb run --config lb.json --log debug", true),
+            ("quorate --color never node serve", true),
+            ("quorate lb run", false),
+            ("quorate lb help", false),
+            ("quorate lb --help", false),
+            ("quorate --version lb status", false),
+            ("quorate status", false),
+        ] {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            assert_eq!(
+                HostCli::try_parse_from(&words).is_ok(),
+                is_for_hosts,
+                "{line}"
+            );
+            assert_eq!(
+                shown(Cli::from_arguments(&words)),
+                shown(Cli::try_parse_from(&words))
+            );
+        }
+    }
 }

@@ -25,7 +25,6 @@ pub mod text_file;
 
 use std::{ffi::OsString, process::ExitCode};
 
-use clap::Parser as _;
 use tokio::runtime;
 
 use crate::{
@@ -81,9 +80,9 @@ fn understand(
 ) -> Result<Cli, Exit> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     console.set_colour(colour_choice(&arguments));
-    let cli = Cli::try_parse_from(&arguments).map_err(|error| misunderstood(&error, console))?;
-    console.set_colour(cli.color);
-    log(&cli.log, console);
+    let cli = Cli::from_arguments(&arguments).map_err(|error| misunderstood(&error, console))?;
+    console.set_colour(cli.global.color);
+    log(&cli.global.log, console);
     Ok(cli)
 }
 
