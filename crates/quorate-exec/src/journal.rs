@@ -542,7 +542,7 @@ impl<'a> Reader<'a> {
 
     fn entry(&self, line: &[u8]) -> Result<Entry, String> {
         let line = str::from_utf8(line).map_err(|_| "it is not valid UTF-8".to_owned())?;
-        let entry: Entry = serde_json::from_str(line)
+        let entry: Entry = serde_json::from_slice(line.as_bytes())
             .map_err(|error| format!("it is not a journal entry ({error})"))?;
         if entry.seq != self.seq + 1 {
             return Err(format!(

@@ -42,6 +42,7 @@ pub enum Event {
         change: Option<Change>,
     },
     /// Another decision than before was made, from this observation. Journals keep these in a file of their own.
+    #[serde(skip_deserializing)]
     Decided {
         /// What comes next.
         decision: Decision,

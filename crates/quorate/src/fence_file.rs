@@ -63,8 +63,8 @@ impl FenceFile {
             Failure::usage(format!("`{}` is not a lock file: {detail}", path.display()))
                 .hint("`quorate lock take --out FILE` writes one")
         };
-        let held: Self =
-            serde_json::from_str(&text).map_err(|error| none(text_file::json_error(&error)))?;
+        let held: Self = serde_json::from_slice(text.as_bytes())
+            .map_err(|error| none(text_file::json_error(&error)))?;
         if held.api_version != API_VERSION || held.kind != KIND {
             return Err(none(format!(
                 "expected {API_VERSION} {KIND}, seen {} {}",

@@ -79,7 +79,7 @@ impl Known {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             result => result.map_err(|error| Failure::doing(Exit::Unexpected, doing(), &error))?,
         };
-        let known: Self = serde_json::from_str(&text).map_err(|error| {
+        let known: Self = serde_json::from_slice(text.as_bytes()).map_err(|error| {
             Failure::doing(Exit::Unexpected, doing(), &error).hint(
                 "this file has the addresses of control-plane nodes that the cluster file no longer names: without it they are not reset",
             )

@@ -36,10 +36,10 @@ use crate::{
 };
 
 /// Runs the command of this process.
-pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+pub fn run() -> ExitCode {
     let mut console = Console::of_process();
     descriptors::allow_many();
-    let cli = match understand(arguments, &mut console) {
+    let cli = match understand(std::env::args_os(), &mut console) {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };

@@ -6,5 +6,5 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     name_service::use_built_in_sources();
-    quorate::run(std::env::args_os())
+    quorate::run()
 }

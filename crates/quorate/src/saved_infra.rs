@@ -174,8 +174,8 @@ impl SavedInfra {
             ))
             .hint("use -f for a cluster file; `quorate infra plan --out FILE` saves a plan")
         };
-        let saved: Self =
-            serde_json::from_str(&text).map_err(|error| no_plan(text_file::json_error(&error)))?;
+        let saved: Self = serde_json::from_slice(text.as_bytes())
+            .map_err(|error| no_plan(text_file::json_error(&error)))?;
         if saved.api_version != API_VERSION || saved.kind != KIND {
             return Err(no_plan(format!(
                 "expected {API_VERSION} {KIND}, seen {} {}",
