@@ -20,6 +20,9 @@ const LIBRARIES: [(&str, &str); 7] = [
     ("util", "-l:libutil.a"),
 ];
 
+/// Shrinks a table of megabytes that each start reads. With glibc before 2.36 the program links and then crashes, so only a run shows that it works.
+const PACK_RELOCATIONS: &str = "-Wl,-z,pack-relative-relocs";
+
 /// Needs threads and unwinding, which are the first things to break in a wrong static link. It fails if a dynamic loader has mapped the C library.
 const PROBE: &str = r#"fn main() {
     let unwinds = std::thread::spawn(|| if cfg!(panic = "unwind") { std::panic::resume_unwind(Box::new(())) }).join().is_err();
@@ -33,8 +36,7 @@ fn main() -> io::Result<()> {
     let is_static = variable("CARGO_CFG_TARGET_FEATURE")
         .split(',')
         .any(|feature| feature == "crt-static");
-    if is_static
-        || variable("PROFILE") != "release"
+    if variable("PROFILE") != "release"
         || variable("CARGO_CFG_TARGET_OS") != "linux"
         || variable("CARGO_CFG_TARGET_ENV") != "gnu"
     {
@@ -42,24 +44,32 @@ fn main() -> io::Result<()> {
     }
 
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
-    for (name, archives) in LIBRARIES {
-        let script = format!("GROUP ( {archives} )\n");
-        fs::write(out.join(format!("lib{name}.so")), script)?;
-    }
-    let arguments = ["-static-pie".to_owned(), format!("-L{}", out.display())];
-    match probe(&out, &arguments) {
-        Ok(()) => {
-            for argument in arguments {
-                println!("cargo::rustc-link-arg-bin=quorate={argument}");
-            }
+    let mut arguments = Vec::new();
+    if !is_static {
+        for (name, archives) in LIBRARIES {
+            let script = format!("GROUP ( {archives} )\n");
+            fs::write(out.join(format!("lib{name}.so")), script)?;
         }
-        Err(error) => {
+        arguments = vec!["-static-pie".to_owned(), format!("-L{}", out.display())];
+        if let Err(error) = probe(&out, &arguments) {
             warn(&error.to_string());
             // A file that never exists makes the next build try again.
             println!("cargo::rerun-if-changed={}", out.join("retry").display());
+            return Ok(());
         }
     }
+    let packed = [&arguments[..], &[PACK_RELOCATIONS.to_owned()]].concat();
+    if is_native() && probe(&out, &packed).is_ok() {
+        arguments = packed;
+    }
+    for argument in arguments {
+        println!("cargo::rustc-link-arg-bin=quorate={argument}");
+    }
     Ok(())
+}
+
+fn is_native() -> bool {
+    variable("TARGET") == variable("HOST")
 }
 
 /// Links a small program with the linker and the flags of this build, and runs it unless it is for another machine.
@@ -76,7 +86,7 @@ fn probe(out: &Path, arguments: &[String]) -> io::Result<()> {
     rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
     rustc.args(arguments.iter().map(|it| format!("-Clink-arg={it}")));
     run(&mut rustc)?;
-    if variable("TARGET") == variable("HOST") {
+    if is_native() {
         run(&mut Command::new(program))?;
     }
     Ok(())
