@@ -140,24 +140,4 @@ impl Client {
             .await?;
         Ok(members(answer.members))
     }
-
-    /// Replaces a member's peer URLs. Its ID does not change.
-    ///
-    /// # Errors
-    /// [`EtcdError::MemberNotFound`]; [`EtcdError::PeerUrlExists`] when another member has one of them; see [`EtcdError`].
-    pub async fn member_update(
-        &self,
-        id: MemberId,
-        peer_urls: &[String],
-        within: Duration,
-    ) -> Result<(), EtcdError> {
-        let request = wire::MemberUpdateRequest {
-            id: id.0,
-            peer_urls: peer_urls.to_vec(),
-        };
-        let _: wire::HeaderOnly = self
-            .unary("/etcdserverpb.Cluster/MemberUpdate", request, within)
-            .await?;
-        Ok(())
-    }
 }

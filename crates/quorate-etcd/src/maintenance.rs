@@ -41,13 +41,6 @@ pub struct Status {
     pub is_learner: bool,
 }
 
-impl Status {
-    /// Whether the member that responded is the leader.
-    pub fn is_leader(&self) -> bool {
-        self.leader == Some(self.member_id)
-    }
-}
-
 /// The type of an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -198,14 +198,6 @@ pub(crate) struct MemberIdRequest {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct MemberUpdateRequest {
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    #[prost(string, repeated, tag = "2")]
-    pub peer_urls: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Message)]
 pub(crate) struct MemberListRequest {
     #[prost(bool, tag = "1")]
     pub linearizable: bool,

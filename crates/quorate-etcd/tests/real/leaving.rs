@@ -162,38 +162,6 @@ async fn a_voter_without_its_data_is_back_after_an_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peer_urls_are_updated_and_unique() {
-    let Some(mut lab) = Lab::new() else { return };
-    lab.bootstrap(&[1, 2, 3], &[]).await;
-    let m1 = lab.client(1);
-    let two = lab.client(2).status(SOON).await.unwrap().member_id;
-    let taken = m1
-        .member_update(two, &[lab.peer_url(3)], SOON)
-        .await
-        .unwrap_err();
-    assert!(matches!(taken, EtcdError::PeerUrlExists), "{taken:?}");
-    let outsider = m1
-        .member_update(MemberId(7), &[lab.peer_url(6)], SOON)
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(outsider, EtcdError::MemberNotFound),
-        "{outsider:?}"
-    );
-    let urls = [lab.peer_url(2), lab.peer_url(5)];
-    m1.member_update(two, &urls, SOON).await.unwrap();
-    let members = m1.members(true, SOON).await.unwrap();
-    assert_eq!(
-        members
-            .iter()
-            .find(|m| m.id == two)
-            .expect("still a member")
-            .peer_urls,
-        urls
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_initial_member_without_its_data_bootstraps_again_when_it_is_alone() {
     let Some(mut lab) = Lab::new() else { return };
     lab.bootstrap(&[1], &[]).await;

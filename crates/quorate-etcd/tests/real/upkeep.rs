@@ -32,7 +32,8 @@ async fn leadership_moves_only_from_the_leader_to_a_voter() {
     assert!(matches!(outsider, EtcdError::BadTransferee), "{outsider:?}");
     lab.client(leader).move_leader(target, SOON).await.unwrap();
     assert_eq!(lab.leader(&all).await, other);
-    assert!(lab.client(other).status(SOON).await.unwrap().is_leader());
+    let moved = lab.client(other).status(SOON).await.unwrap();
+    assert_eq!(moved.leader, Some(moved.member_id));
 
     let before = lab.client(1).put(b"k", b"v", SOON).await.unwrap();
     let mut hashes = Vec::new();
