@@ -122,6 +122,9 @@ pub fn until_done(stage: &mut Stage, verb: &[&str]) -> Result<usize> {
             Ended::Killed => kills += 1,
             Ended::ByItself(code) => {
                 stage.check_eq("the last run ends well", &code, &Some(0));
+                if code != Some(0) {
+                    bail!("the remaining checks need a completed run");
+                }
                 break;
             }
         }
