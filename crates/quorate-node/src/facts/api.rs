@@ -237,12 +237,15 @@ async fn administrator(
     client: Client,
     address: SocketAddr,
 ) -> Result<Client, ActionError> {
+    if !paths.kubernetes("super-admin.conf").exists() {
+        return Ok(client);
+    }
     // Its limit is never extended: the observation continues without a response.
     let forbidden = match client.get("/api/v1/namespaces/kube-system", PATIENCE).await {
         Err(err) => matches!(err.reason(), Some(Reason::Forbidden)),
         Ok(_) => false,
     };
-    if forbidden && paths.kubernetes("super-admin.conf").exists() {
+    if forbidden {
         return clients::api(paths, "super-admin.conf", address);
     }
     Ok(client)
