@@ -393,7 +393,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(
-            err.contains("pin Go toolchain go1.26.8, but go1.26.7 answers"),
+            err.contains("pin Go toolchain go1.26.8, but go1.26.7 is installed"),
             "{err}"
         );
         assert!(accept(Toolchain::Pinned, "go1.26.8", "go1.26.8").is_ok());

@@ -166,7 +166,7 @@ async fn what_aws_refuses_is_told_with_its_words() {
         address: [10, 0, 0, 13].into(),
     };
     let error = ask(&machines, machine).await.unwrap_err();
-    assert!(error.contains("given"), "{error}");
+    assert!(error.contains("existing hosts"), "{error}");
 }
 
 /// moto reports a target as healthy as soon as it is registered, and removes it without draining.

@@ -162,7 +162,7 @@ fn what_cannot_be_is_refused() {
             json!("alb"),
             "unknown variant `alb`, expected `nlb`",
         ),
-        (arn, json!("demo"), "`demo` is not an ARN"),
+        (arn, json!("demo"), "`demo` is not the ARN"),
         (
             arn,
             json!(other_region),

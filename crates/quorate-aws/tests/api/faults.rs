@@ -181,7 +181,7 @@ async fn a_session_that_is_over_says_whose_it_was() {
     assert_eq!(services.network.seen().len(), 1);
     assert!(
         err.to_string().ends_with(
-            "\nhint: the key given (key …MPLE): this session is over; \
+            "\nhint: the key given (key …MPLE): the session has expired; \
              get a new one, for example with `aws sso login`, and start again"
         ),
         "{err}"
@@ -312,7 +312,7 @@ async fn what_the_identity_may_not_do_is_named() {
     assert!(
         err.to_string().ends_with(
             "hint: the secret key of the key given (key …MPLE) does not belong to its id; \
-             look with `aws sts get-caller-identity`"
+             check it with `aws sts get-caller-identity`"
         ),
         "{err}"
     );
