@@ -263,7 +263,13 @@ impl Session {
         progress: &Progress,
     ) -> Result<Outcome, ActionError> {
         let (fencing, claim) = self.in_force(request.fence)?;
-        let node = self.node(&request.ensure)?;
+        let own_name = self.own_name(&request.ensure)?;
+        let node = match (&own_name, &request.ensure) {
+            (Some(name), _) => name.clone(),
+            // A reset ends by removing the marker. That of a killed run may have done so since the operator observed this host.
+            (None, HostState::Reset(reset)) => reset.node.name.clone(),
+            (None, _) => return Err(no_marker()),
+        };
         // The endpoint and DNS do not decide whether an end state is satisfied, and both may take long to fail. Only a conversion needs the endpoint.
         let conversion = claim.intent.conversion_look();
         let endpoint = claim.intent.spec.endpoint.clone();
@@ -293,6 +299,8 @@ impl Session {
                     report,
                 });
             }
+            // A host without a marker may confirm an end state, but is never changed.
+            _ if own_name.is_none() => return Err(no_marker()),
             Ok(some) => some,
             Err(missing) => vec![Difference(missing.to_string())],
         };
@@ -321,19 +329,20 @@ impl Session {
     }
 
     /// This host's name in the cluster, from its ownership marker, or from the marker that the request installs.
-    fn node(&self, ensure: &HostState) -> Result<NodeName, ActionError> {
+    fn own_name(&self, ensure: &HostState) -> Result<Option<NodeName>, ActionError> {
         if let HostState::Prepared(state::Prepared { mark, .. }) = ensure {
-            return Ok(mark.node.clone());
+            return Ok(Some(mark.node.clone()));
         }
-        let mark = facts::mark(&self.paths)?;
-        mark.map(|mark| mark.node).ok_or_else(|| {
-            ActionError::unexpected(
-                "a host with an ownership marker",
-                "it has none",
-                "run `quorate apply`: it prepares hosts first",
-            )
-        })
+        Ok(facts::mark(&self.paths)?.map(|mark| mark.node))
     }
+}
+
+fn no_marker() -> ActionError {
+    ActionError::unexpected(
+        "a host with an ownership marker",
+        "it has none",
+        "run `quorate apply`: it prepares hosts first",
+    )
 }
 
 /// The block device in the request, or the one in the cluster file for etcd on this host.
