@@ -68,26 +68,32 @@ impl Manifest {
     pub(crate) fn read(folder: &Path, id: &str) -> Result<Self, ActionError> {
         let path = folder.join("manifest.json");
         let bytes = durable::read(&path)?.ok_or_else(|| {
-            ActionError::unexpected(
-                format!("the bundle at `{}`", folder.display()),
-                "no manifest.json there",
+            ActionError::new(
+                format!(
+                    "`{}` is not a bundle: it has no manifest.json",
+                    folder.display()
+                ),
                 "copy the bundle to the host first",
             )
         })?;
         let seen = format!("{:x}", Sha256::digest(&bytes));
         if seen != id {
-            return Err(ActionError::unexpected(
-                format!("bundle {id} at `{}`", folder.display()),
-                format!("bundle {seen}"),
+            return Err(ActionError::new(
+                format!(
+                    "`{}` contains bundle {seen}, not bundle {id}",
+                    folder.display()
+                ),
                 "copy the right bundle to the host",
             ));
         }
         let manifest: Self =
             serde_json::from_slice(&bytes).map_err(|err| FileError::senseless(&path, err))?;
         if manifest.format != FORMAT {
-            return Err(ActionError::unexpected(
-                format!("a bundle of format {FORMAT}"),
-                format!("format {}", manifest.format),
+            return Err(ActionError::new(
+                format!(
+                    "the bundle has format {}, but this quorate reads format {FORMAT}",
+                    manifest.format
+                ),
                 "use the quorate that made the bundle, or build it again",
             ));
         }
@@ -125,14 +131,12 @@ impl BundleFile {
         if size == self.size && sha256 == self.sha256 {
             return Ok(());
         }
-        Err(ActionError::unexpected(
+        Err(ActionError::because(
+            format!("`{}` is damaged", path.display()),
             format!(
-                "`{}` of {} bytes with hash {}",
-                path.display(),
-                self.size,
-                self.sha256
+                "it has {size} bytes with hash {sha256}, not {} bytes with hash {}",
+                self.size, self.sha256
             ),
-            format!("{size} bytes with hash {sha256}"),
             "copy the bundle to the host again",
         ))
     }
@@ -229,7 +233,7 @@ pub(crate) mod tests {
         assert!(Manifest::read(&machine.paths.bundle(&escape), &escape).is_err());
         let id = write(&machine, "", &[]);
         let err = Manifest::read(&machine.paths.bundle(&id), &"0".repeat(64)).unwrap_err();
-        assert!(err.to_string().contains("expected bundle 0000"), "{err}");
+        assert!(err.to_string().contains("not bundle 0000"), "{err}");
         assert!(Manifest::read(&machine.paths.bundle(&"1".repeat(64)), &id).is_err());
         assert!(!is_id("../etc") && is_id(&id));
     }

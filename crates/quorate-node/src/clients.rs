@@ -79,8 +79,8 @@ pub(crate) async fn through_endpoint(
         .and_then(|rest| rest.trim_end_matches('/').rsplit_once(':'))
         .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)))
         .ok_or_else(|| {
-            ActionError::unexpected(
-                "a server like https://NAME:PORT",
+            ActionError::because(
+                "the server's address does not have the form https://NAME:PORT",
                 &server,
                 "look at the kubeconfig",
             )
@@ -88,9 +88,8 @@ pub(crate) async fn through_endpoint(
     let addresses = resolve::resolve(paths, tools, host).await?;
     let address = resolve::first_that_answers(&addresses, port).await;
     let address = address.ok_or_else(|| {
-        ActionError::unexpected(
-            format!("`{host}` to resolve on this host"),
-            "it does not",
+        ActionError::new(
+            format!("this host cannot resolve `{host}`"),
             "add a DNS record for the name, or let Quorate manage /etc/hosts",
         )
     })?;

@@ -57,12 +57,10 @@ pub enum ActionError {
     #[error(transparent)]
     Seal(#[from] SealError),
     /// The machine does not have the state that the action needs.
-    #[error("expected {expected}, seen {seen}; {next}")]
+    #[error("{problem}; {next}")]
     Unexpected {
-        /// The expected state.
-        expected: String,
-        /// The observed state, escaped.
-        seen: String,
+        /// What is wrong, escaped.
+        problem: String,
         /// The next action for the operator.
         next: String,
     },
@@ -100,14 +98,24 @@ impl ActionError {
         move |source| Self::Kube { doing, source }
     }
 
-    pub(crate) fn unexpected(
-        expected: impl Into<String>,
-        seen: impl AsRef<str>,
+    /// `problem` is a sentence about what is wrong, and `next` tells the operator what to do.
+    pub(crate) fn new(problem: impl AsRef<str>, next: impl Into<String>) -> Self {
+        Self::Unexpected {
+            problem: shown::line(problem.as_ref()),
+            next: next.into(),
+        }
+    }
+
+    /// Like [`Self::new`], with a cause that may be long, such as a program's output. It is shortened separately.
+    pub(crate) fn because(
+        problem: impl AsRef<str>,
+        cause: impl AsRef<str>,
         next: impl Into<String>,
     ) -> Self {
         Self::Unexpected {
-            expected: expected.into(),
-            seen: shown::line(seen.as_ref()),
+            problem: [problem.as_ref(), cause.as_ref()]
+                .map(shown::line)
+                .join(": "),
             next: next.into(),
         }
     }

@@ -39,8 +39,8 @@ pub(crate) async fn give(
 ) -> Result<Sealed, ActionError> {
     let mark = facts::mark(paths)?;
     if mark.as_ref().map(|mark| &mark.node) != Some(what.from()) {
-        return Err(ActionError::unexpected(
-            format!("a request for the secrets of {}", what.from()),
+        return Err(ActionError::because(
+            format!("the request is for the secrets of {}", what.from()),
             match mark {
                 Some(mark) => format!("this is {}", mark.node),
                 None => "this host has no name in a cluster".to_owned(),
@@ -76,9 +76,8 @@ async fn join_token(paths: &Paths) -> Result<JoinToken, ActionError> {
     let ca_hash = facts::public_key_hash(&paths.pki("ca.crt"), &needed(paths, "ca.crt")?)?;
     let manifests = facts::manifests(paths)?;
     let address = clients::apiserver_address(&manifests).ok_or_else(|| {
-        ActionError::unexpected(
-            "an apiserver on this host",
-            "no kube-apiserver.yaml with an --advertise-address",
+        ActionError::new(
+            "this host runs no API server: it has no kube-apiserver.yaml with an --advertise-address",
             "run `quorate status` to see the control-plane nodes",
         )
     })?;

@@ -76,9 +76,8 @@ pub async fn send_backup(
     out: impl Write,
 ) -> Result<(), ActionError> {
     let (Some(mark), Some(_)) = (facts::mark(paths)?, facts::backup(paths)?) else {
-        return Err(ActionError::unexpected(
-            "the original settings of a conversion on this host",
-            "none",
+        return Err(ActionError::new(
+            "this host has no saved settings from before a conversion",
             "run `quorate convert` first",
         ));
     };
@@ -420,7 +419,7 @@ mod tests {
     async fn nothing_is_sent_without_a_conversion() {
         let (machine, mut stream) = (testing::machine(), Vec::new());
         let sent = send_backup(&machine.paths, &[Identities::generate().1], &mut stream).await;
-        assert!(sent.unwrap_err().to_string().contains("original settings"));
+        assert!(sent.unwrap_err().to_string().contains("no saved settings"));
         assert!(stream.is_empty());
     }
 }

@@ -75,9 +75,8 @@ async fn loaded(tools: &Tools) -> Result<Option<Kernel>, ActionError> {
     let list = Command::new("nft", TOOL_WITHIN).args(["-j", "list", "table", "ip", TABLE]);
     let text = tools.run(list).await?.text()?;
     kernel(&text).map(Some).ok_or_else(|| {
-        ActionError::unexpected(
-            format!("nft to list the table {TABLE} as it was loaded"),
-            "something else",
+        ActionError::new(
+            format!("nft's table {TABLE} differs from the one that Quorate loaded"),
             format!("look at `nft list table ip {TABLE}`"),
         )
     })
@@ -124,16 +123,14 @@ pub(crate) async fn set(
     rule: &OldAddressRule,
 ) -> Result<(), ActionError> {
     if !installed(paths, "nft") {
-        return Err(ActionError::unexpected(
-            "nft on this host",
-            "it is not installed",
+        return Err(ActionError::new(
+            "nft is not installed on this host",
             "install the package nftables there",
         ));
     }
     let text = rules(rule).ok_or_else(|| {
-        ActionError::unexpected(
-            "IPv4 addresses and networks of the cluster",
-            "something else among them",
+        ActionError::new(
+            "an address or a network of the cluster is not IPv4",
             "look at podSubnet in kubeadm-config; IPv6 is not supported",
         )
     })?;

@@ -54,9 +54,9 @@ pub(crate) async fn answer(
         ImageQuestion::Ids(images) => {
             let ids = pull::ids(&paths.at(CONTAINERD), images).await;
             ids.map_err(|status| {
-                ActionError::unexpected(
-                    "the IDs of containerd's images",
-                    shown::line(status.message()),
+                ActionError::because(
+                    "cannot list containerd's images",
+                    status.message(),
                     "look at `journalctl -u containerd`",
                 )
             })

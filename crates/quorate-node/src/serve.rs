@@ -307,7 +307,7 @@ mod tests {
         let Answer::Failed { error } = channel.ask(&prepare(1)).await else {
             panic!("acted without a claim");
         };
-        assert!(error.contains("expected token 1 to be granted"), "{error}");
+        assert!(error.contains("has not granted fencing token 1"), "{error}");
         let Answer::Claimed(fencing) = channel.ask(&claim(1, "ann")).await else {
             panic!("not claimed");
         };
@@ -456,7 +456,7 @@ mod tests {
         let Answer::Failed { error } = ask(ticket).await else {
             panic!("acted without a claim");
         };
-        assert!(error.contains("expected token 1 to be granted"), "{error}");
+        assert!(error.contains("has not granted fencing token 1"), "{error}");
         channel.ask(&claim(1, "ann")).await;
         let ticket = channel.ask(&Call::Ticket).await;
         channel.close().await.unwrap();
@@ -464,7 +464,7 @@ mod tests {
         let Answer::Failed { error } = ask(ticket).await else {
             panic!("a ticket was good twice");
         };
-        assert!(error.contains("not used yet"), "{error}");
+        assert!(error.contains("was already used"), "{error}");
     }
 
     /// Observations must not become younger during the transfer: a laptop that was suspended sends old ones.

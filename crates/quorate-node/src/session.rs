@@ -195,9 +195,12 @@ impl Session {
             .into());
         }
         let Some(claim) = fencing.claim.clone().filter(|claim| claim.fence == fence) else {
-            return Err(ActionError::unexpected(
-                format!("token {fence} to be granted on this host"),
-                format!("the highest is {}, of {}", fencing.highest, holder()),
+            return Err(ActionError::new(
+                format!(
+                    "this host has not granted fencing token {fence}: the highest is {}, of {}",
+                    fencing.highest,
+                    holder()
+                ),
                 "take the lock first, as `quorate apply` does",
             ));
         };
@@ -338,9 +341,8 @@ impl Session {
 }
 
 fn no_marker() -> ActionError {
-    ActionError::unexpected(
-        "a host with an ownership marker",
-        "it has none",
+    ActionError::new(
+        "this host has no ownership marker",
         "run `quorate apply`: it prepares hosts first",
     )
 }
@@ -363,9 +365,13 @@ fn check_host(ensure: &HostState, node: &NodeName, report: &HostReport) -> Resul
         return Ok(());
     }
     let own: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-    Err(ActionError::unexpected(
-        format!("to act on {} at {}", meant.name, meant.address),
-        format!("this is {node} at {}", own.join(", ")),
+    Err(ActionError::new(
+        format!(
+            "the request is for {} at {}, but this is {node} at {}",
+            meant.name,
+            meant.address,
+            own.join(", ")
+        ),
         "look at the hosts' addresses in the cluster file",
     ))
 }

@@ -69,13 +69,18 @@ pub(crate) fn take(paths: &Paths, recipient: &Recipient) -> Result<Ticket, Actio
 
 fn take_at(paths: &Paths, recipient: &Recipient, now_ms: u64) -> Result<Ticket, ActionError> {
     let unknown = |seen: String| {
-        ActionError::unexpected(
-            "a ticket of this host that was not used yet",
+        ActionError::because(
+            "this host does not accept the ticket",
             seen,
             "request the next steps again: run `quorate step next`, or the playbook, again",
         )
     };
-    let none = || unknown(format!("none is `{}`", shown::line(&recipient.0)));
+    let none = || {
+        unknown(format!(
+            "`{}` is unknown, or was already used",
+            shown::line(&recipient.0)
+        ))
+    };
     let path = place(paths, recipient).ok_or_else(none)?;
     let ticket = read(&path, now_ms)?.ok_or_else(none)?;
     // If two processes read the ticket at the same time, only one of them can remove it.
@@ -85,7 +90,7 @@ fn take_at(paths: &Paths, recipient: &Recipient, now_ms: u64) -> Result<Ticket, 
     }
     if ticket.age > LIFETIME {
         return Err(unknown(format!(
-            "one that was issued {} s ago",
+            "it was issued {} s ago, and has expired",
             ticket.age.as_secs()
         )));
     }

@@ -197,7 +197,7 @@ fn wrong(stage: &mut Stage, hosts: &Bare, repositories: &Repositories, file: &st
         said(&refused).contains(&format!("signed by the key in {KEY}")),
     );
     for (told, what, why) in [
-        (Told::Earlier, "has another version", "seen 1.35.3-1.1"),
+        (Told::Earlier, "has another version", "it has 1.35.3-1.1"),
         (Told::Nothing, "does not answer", "this host can reach it"),
     ] {
         repositories.tell(told);

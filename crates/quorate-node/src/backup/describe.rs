@@ -32,9 +32,8 @@ pub(super) async fn describe(
         .await?
         .or_else(from_api)
         .ok_or_else(|| {
-            ActionError::unexpected(
-                "kubeadm-config in the snapshot or in the API",
-                "it is missing, or it is encrypted and the API does not respond",
+            ActionError::new(
+                "cannot read kubeadm-config: the snapshot lacks it, or it is encrypted and the API does not respond",
                 "restore an earlier backup if the API cannot return",
             )
         })?;

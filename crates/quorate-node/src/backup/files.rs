@@ -124,17 +124,18 @@ pub(crate) fn put_back(paths: &Paths, extracted: &Path) -> Result<(), ActionErro
         }
         let own = Zeroizing::new(durable::read(&place)?.unwrap_or_default());
         if is_ca && own.trim_ascii() != content.trim_ascii() {
-            return Err(ActionError::unexpected(
-                format!("{} as in the backup", path.display()),
-                "another one",
+            return Err(ActionError::new(
+                format!("{} differs from the file in the backup", path.display()),
                 "restore onto hosts of the backup's cluster, or onto empty ones",
             ));
         }
         let own_keys = encryption_keys(&own);
         if !keys.iter().all(|key| own_keys.contains(key)) {
-            return Err(ActionError::unexpected(
-                format!("every encryption key of the backup in {}", path.display()),
-                "a key is missing, so that restored Secrets would be unreadable",
+            return Err(ActionError::new(
+                format!(
+                    "{} lacks an encryption key of the backup, so restored Secrets would be unreadable",
+                    path.display()
+                ),
                 "`quorate backup unpack` extracts the old file: add its keys on all control-plane nodes",
             ));
         }
@@ -233,7 +234,7 @@ mod tests {
         write(&paths, "audit.yaml", "newer");
         let error = put_back(&paths, backup.path()).unwrap_err().to_string();
         assert!(
-            error.contains("a key is missing") && !error.contains("b2xk"),
+            error.contains("lacks an encryption key") && !error.contains("b2xk"),
             "{error}"
         );
         assert!(!paths.pki("ca.key").exists());

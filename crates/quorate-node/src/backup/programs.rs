@@ -80,9 +80,8 @@ impl<'a> EtcdPrograms<'a> {
         } else if command::installed(self.paths, name) {
             Ok(command.arg(name))
         } else {
-            Err(ActionError::unexpected(
-                format!("`{name}` in etcd's image or on this host"),
-                "it is in neither",
+            Err(ActionError::new(
+                format!("`{name}` is neither in etcd's image nor on this host"),
                 "install it in /usr/local/bin, from the release of the cluster's etcd",
             ))
         }
@@ -155,8 +154,7 @@ pub(super) fn certificates_are_valid(paths: &Paths, next: &str) -> Result<(), Ac
     for name in ["etcd/server.crt", "etcd/healthcheck-client.crt"] {
         let certificate = facts::read_certificate(&paths.pki(name))?;
         if certificate.is_some_and(|one| one.not_after.unsigned_abs() < utc::now()) {
-            let expected = format!("a valid pki/{name}");
-            return Err(ActionError::unexpected(expected, "it has expired", next));
+            return Err(ActionError::new(format!("pki/{name} has expired"), next));
         }
     }
     Ok(())

@@ -76,9 +76,8 @@ pub fn after_scheduled(
     ) {
         return Ok(());
     }
-    let killed = ActionError::unexpected(
-        "a finished backup",
-        format!("it was killed ({result}, {status})"),
+    let killed = ActionError::new(
+        format!("the backup was killed ({result}, {status})"),
         "check this host's free memory and the speed of its disk",
     );
     record(paths, Err(killed), say)
@@ -115,9 +114,8 @@ fn schedule(paths: &Paths) -> Result<(HostMark, Box<ScheduledBackups>), ActionEr
     facts::mark(paths)?
         .zip(backups::look(paths)?)
         .ok_or_else(|| {
-            ActionError::unexpected(
-                "a backup schedule on this host",
-                "none",
+            ActionError::new(
+                "this host has no backup schedule",
                 "run `quorate backup schedule`",
             )
         })
@@ -313,9 +311,8 @@ async fn upload(
 
 /// The other members may have continued without this one, so its backup does not count as a success.
 fn no_quorum(revision: u64) -> ActionError {
-    ActionError::unexpected(
-        "a quorum of etcd",
-        "none",
+    ActionError::new(
+        "etcd has no quorum",
         format!("this node's data is saved up to revision {revision}, and may lack later writes"),
     )
 }

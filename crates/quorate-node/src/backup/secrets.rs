@@ -56,9 +56,8 @@ impl SecretsCheck {
     /// Fails if the Secrets are unreadable.
     pub(super) fn require_readable(self, next: &str) -> Result<Self, ActionError> {
         match self {
-            Self::Unreadable => Err(ActionError::unexpected(
-                "an encryption configuration whose keys decrypt the Secrets",
-                "none",
+            Self::Unreadable => Err(ActionError::new(
+                "no encryption configuration has keys that decrypt the Secrets",
                 shown::line(next),
             )),
             _ => Ok(self),

@@ -54,13 +54,13 @@ fn has_room(disk: Disk, needed: u64, folder: &Path) -> Result<(), ActionError> {
     if disk.free_bytes >= needed {
         return Ok(());
     }
-    Err(ActionError::unexpected(
+    Err(ActionError::new(
         format!(
-            "{} MiB free for etcd's snapshot in {}",
+            "etcd's snapshot needs {} MiB free in {}, but there are only {} MiB",
             needed >> 20,
-            folder.display()
+            folder.display(),
+            disk.free_bytes >> 20
         ),
-        format!("{} MiB", disk.free_bytes >> 20),
         "free space on that disk, or compact and defragment etcd, and run the command again",
     ))
 }
@@ -185,11 +185,7 @@ mod tests {
             has_room(disk, needed, Path::new("/x")).map_err(|err| err.to_string())
         };
         judge(6, 8, 20).unwrap();
-        assert!(
-            judge(6, 7, 20)
-                .unwrap_err()
-                .contains("expected 8192 MiB free")
-        );
+        assert!(judge(6, 7, 20).unwrap_err().contains("needs 8192 MiB free"));
         assert!(judge(1, 10, 100).is_err(), "a tenth of the disk");
         judge(1, 21, 4000).unwrap();
     }

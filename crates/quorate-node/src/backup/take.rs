@@ -114,9 +114,8 @@ impl Taken {
         let report = observe(paths, cluster).await?;
         let manifests = report.facts.manifests.get()?;
         let etcd = manifests.get("etcd").ok_or_else(|| {
-            ActionError::unexpected(
-                "an etcd member on this host",
-                "no etcd.yaml",
+            ActionError::new(
+                "this host runs no etcd member: it has no etcd.yaml",
                 "run `quorate status` to see the control-plane nodes",
             )
         })?;
@@ -201,9 +200,8 @@ impl Taken {
                 });
             }
         }
-        Err(ActionError::unexpected(
-            "no compaction during a snapshot",
-            "one during each of two",
+        Err(ActionError::new(
+            "etcd compacted its history during both attempts at a snapshot",
             "take the backup again",
         ))
     }
@@ -235,9 +233,11 @@ async fn observe(paths: &Paths, cluster: &ClusterName) -> Result<HostReport, Act
     if let Some(mark) = report.facts.mark.get()?
         && mark.cluster != *cluster
     {
-        return Err(ActionError::unexpected(
-            format!("a host of cluster {cluster}"),
-            format!("one of {}", mark.cluster),
+        return Err(ActionError::new(
+            format!(
+                "this host belongs to cluster {}, not to {cluster}",
+                mark.cluster
+            ),
             "check the addresses in the cluster file",
         ));
     }
@@ -288,12 +288,11 @@ pub(super) async fn has_content(restored: &Client, source: &Content) -> Result<b
     if (hash.hash, keys) == (source.hash.hash, source.keys) {
         return Ok(true);
     }
-    Err(ActionError::unexpected(
+    Err(ActionError::new(
         format!(
-            "{} keys with hash {} at revision {revision} in the restored snapshot",
-            source.keys, source.hash.hash
+            "the restored snapshot has {keys} keys with hash {}, but etcd had {} keys with hash {} at revision {revision}",
+            hash.hash, source.keys, source.hash.hash
         ),
-        format!("{keys} keys with hash {}", hash.hash),
         "check the disk and memory of this host, and take the backup on another one with --node",
     ))
 }

@@ -47,7 +47,14 @@ pub async fn try_restore(
         if found != wanted {
             let shown = |(revision, keys)| format!("{keys} keys at revision {revision}");
             let next = "use another backup";
-            return Err(ActionError::unexpected(shown(wanted), shown(found), next));
+            return Err(ActionError::new(
+                format!(
+                    "the restored snapshot has {}, but the backup recorded {}",
+                    shown(found),
+                    shown(wanted)
+                ),
+                next,
+            ));
         }
         secrets::check(etcd, etcd_prefix(&description.manifests), files.values())
             .await?

@@ -70,9 +70,11 @@ fn note(work: &Work<'_>, bootstrap: &Bootstrap) -> Result<(), ActionError> {
 async fn make(work: &Work<'_>) -> Result<(), ActionError> {
     let paths = work.paths;
     if let Some(there) = CA_FILES.iter().find(|name| paths.pki(name).exists()) {
-        return Err(ActionError::unexpected(
-            "no certificate authority on this host",
-            format!("part of one: `{}`", paths.pki(there).display()),
+        return Err(ActionError::new(
+            format!(
+                "this host already has part of a certificate authority: `{}`",
+                paths.pki(there).display()
+            ),
             "move that folder elsewhere if it belongs to no cluster any more",
         ));
     }
@@ -95,9 +97,8 @@ async fn make(work: &Work<'_>) -> Result<(), ActionError> {
 fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
     let (intent, spec) = (&work.claim.intent, &work.claim.intent.spec);
     let node = spec.peer(work.node).ok_or_else(|| {
-        ActionError::unexpected(
-            format!("a machine `{}` in the cluster file", work.node),
-            "no such machine",
+        ActionError::new(
+            format!("the cluster file has no machine `{}`", work.node),
             "check whether this host belongs to this cluster",
         )
     })?;
@@ -170,9 +171,8 @@ fn install(paths: &Paths) -> Result<(), ActionError> {
         if from.exists() {
             durable::rename(&from, &paths.pki(name))?;
         } else if !paths.pki(name).exists() {
-            return Err(ActionError::unexpected(
-                format!("`{name}` in the staged CA set"),
-                "it is neither staged nor in place",
+            return Err(ActionError::new(
+                format!("the CA file `{name}` is neither staged nor in place"),
                 format!(
                     "remove `{}` and run `quorate apply` again",
                     staging.display()

@@ -172,8 +172,7 @@ async fn objects(paths: &Paths, client: &Client) -> Result<OriginalObjects, Acti
         .map_err(ActionError::kube("reading kubeadm-config"))?;
     let understood = config.and_then(|config| Some((config.endpoint, *config.adopted?)));
     let (endpoint, adopted) = understood.ok_or_else(|| {
-        ActionError::unexpected(
-            "a configuration that kubeadm wrote",
+        ActionError::new(
             "kubeadm-config is missing or has an unknown format",
             "look at `kubectl -n kube-system get configmap kubeadm-config -o yaml`",
         )

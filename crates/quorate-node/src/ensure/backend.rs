@@ -58,9 +58,8 @@ fn place_ca(paths: &Paths, ca: &ClusterCa) -> Result<(), ActionError> {
     if let Some(digest) = certificate_digest(&path)?
         && backends.is_some_and(|backends| !backends.is_empty())
     {
-        return Err(ActionError::unexpected(
-            "the CA that the load balancer already uses for its backends",
-            format!("another one; the load balancer's is {digest}"),
+        return Err(ActionError::new(
+            format!("the load balancer verifies its backends with another CA, {digest}"),
             format!(
                 "check which cluster this load balancer serves; to set it up again, remove `{}` and its backends",
                 path.display()
@@ -75,9 +74,8 @@ fn place_ca(paths: &Paths, ca: &ClusterCa) -> Result<(), ActionError> {
 fn configure(paths: &Paths, backend: &Peer, address: SocketAddr) -> Result<bool, ActionError> {
     let path = paths.balancer();
     let mut config: Value = durable::read_json(&path)?.ok_or_else(|| {
-        ActionError::unexpected(
-            "a load balancer on this host",
-            "none is configured",
+        ActionError::new(
+            "this host has no load balancer",
             "run `quorate apply` to set it up",
         )
     })?;
@@ -174,7 +172,7 @@ mod tests {
         .unwrap();
         place_ca(&machine.paths, &second).unwrap();
         let err = place_ca(&machine.paths, &ca()).unwrap_err();
-        assert!(err.to_string().contains("another one"), "{err}");
+        assert!(err.to_string().contains("with another CA"), "{err}");
         assert_eq!(machine.read(BALANCER_CA).as_bytes(), second.pem.as_slice());
     }
 }

@@ -83,9 +83,8 @@ async fn another_serves(
     backend: &NodeName,
 ) -> Result<(), ActionError> {
     if backends(config).all(|there| there["name"] == backend.as_str()) {
-        return Err(ActionError::unexpected(
-            format!("another apiserver than {backend} behind the load balancer"),
-            "it is the only one",
+        return Err(ActionError::new(
+            format!("{backend} is the only API server behind the load balancer"),
             "run `quorate status` to see which apiservers are ready",
         ));
     }
@@ -212,7 +211,7 @@ mod tests {
         let mut alone = config.clone();
         alone["backends"].as_array_mut().unwrap().pop();
         let err = judge(&alone, "cp-1").await.unwrap_err();
-        assert!(err.to_string().contains("it is the only one"), "{err}");
+        assert!(err.to_string().contains("is the only API server"), "{err}");
         // A load balancer that does not run forwards no connections.
         judge(&config, "cp-1").await.unwrap();
 

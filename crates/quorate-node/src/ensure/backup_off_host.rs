@@ -15,21 +15,21 @@ impl Act for state::BackupOffHost {
         if facts::off_host(work.paths)?.is_some() {
             return Ok(());
         }
-        let expected = |seen: &str| {
-            ActionError::unexpected(
-                "the operator's machine to have this host's backup",
+        let unconfirmed = |seen: &str| {
+            ActionError::because(
+                "cannot confirm that the operator's machine has this host's backup",
                 seen,
                 "run `quorate convert` again: it copies the backup there",
             )
         };
         let Some(receipt) = &work.receipt else {
-            return Err(expected("no receipt for it"));
+            return Err(unconfirmed("the request has no receipt for it"));
         };
         let offer = off_host::offer(work.paths)?;
         let same = offer
             .is_some_and(|offer| offer.bytes == receipt.bytes && offer.sha256 == receipt.sha256);
         if !same {
-            return Err(expected("a receipt for another backup than the last one"));
+            return Err(unconfirmed("the receipt is for another backup"));
         }
         Ok(durable::write_json(&kept(work.paths, RECEIPT), receipt)?)
     }

@@ -71,8 +71,8 @@ impl Act for state::BackupsScheduled {
                 work.progress.say(format!("the backup failed: {failure}"));
                 Ok(())
             }
-            Some(failure) => Err(ActionError::unexpected(
-                "a backup",
+            Some(failure) => Err(ActionError::because(
+                "the backup failed",
                 failure,
                 format!("`journalctl -u {SERVICE}` there shows more"),
             )),

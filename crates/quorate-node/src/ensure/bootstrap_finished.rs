@@ -51,12 +51,12 @@ fn enough_vote(bootstrap: &Bootstrap, members: &[Member]) -> Result<(), ActionEr
     if bootstrap.nodes.len() - missing.len() >= needed {
         return Ok(());
     }
-    Err(ActionError::unexpected(
+    Err(ActionError::because(
         format!(
-            "{needed} of {} initial control-plane nodes to vote",
+            "{needed} of {} initial control-plane nodes must vote in etcd, and these do not yet",
             bootstrap.nodes.len()
         ),
-        format!("not yet: {}", missing.join(", ")),
+        missing.join(", "),
         "run `quorate status` to check those hosts",
     ))
 }

@@ -27,8 +27,8 @@ impl Act for state::Bundle {
 
 fn place(paths: &Paths, id: &str) -> Result<(), ActionError> {
     if !bundle::is_id(id) {
-        return Err(ActionError::unexpected(
-            "a bundle's ID of 64 hexadecimal digits",
+        return Err(ActionError::because(
+            "the bundle's ID is not 64 hexadecimal digits",
             id,
             "use the ID that `quorate bundle` prints",
         ));

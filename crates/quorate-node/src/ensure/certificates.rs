@@ -48,9 +48,8 @@ impl Act for state::Certificates {
         let settings = &self.settings;
         let node = &self.node;
         if facts::authority_digest(work.paths)?.is_none() {
-            return Err(ActionError::unexpected(
-                "a complete set of CAs on this host",
-                "there is none",
+            return Err(ActionError::new(
+                "this host has no complete set of CAs",
                 "run `quorate apply` again",
             ));
         }

@@ -46,9 +46,11 @@ impl Act for state::CertificatesRenewed {
             renew(work, self).await?;
             let still = self.expiring(work.paths)?;
             if let Some(file) = still.first() {
-                return Err(ActionError::unexpected(
-                    format!("{file} to be valid for {} days", self.within_days),
-                    "it was renewed, but is valid for less",
+                return Err(ActionError::new(
+                    format!(
+                        "{file} was renewed, but still expires within {} days",
+                        self.within_days
+                    ),
                     "this cluster's certificates are short-lived: use a lower --expiring-within",
                 ));
             }

@@ -157,9 +157,8 @@ async fn administrators(
     if bound {
         return Ok(());
     }
-    Err(ActionError::unexpected(
-        "super-admin.conf to be allowed everything",
-        "the API forbids it to create a rule",
+    Err(ActionError::new(
+        "the API server forbids super-admin.conf to create an RBAC rule",
         "look at --authorization-mode of kube-apiserver.yaml",
     ))
 }

@@ -44,9 +44,8 @@ fn with_server(text: &str, server: &str) -> Result<String, ActionError> {
     {
         return Ok(new.to_string());
     }
-    Err(ActionError::unexpected(
-        "a kubeconfig that names a server",
-        "there is none in it",
+    Err(ActionError::new(
+        "the kubeconfig names no server",
         "look at the ConfigMaps cluster-info in kube-public and kube-proxy in kube-system",
     ))
 }

@@ -78,9 +78,8 @@ async fn with_a_bundle(
         packages::install(work, packages).await?;
     }
     if !command::installed(work.paths, "runc") {
-        return Err(ActionError::unexpected(
-            "the program `runc`",
-            "it is not installed",
+        return Err(ActionError::new(
+            "`runc` is not installed",
             "install it with the system's packages (`apt install runc`)",
         ));
     }
@@ -103,9 +102,8 @@ pub(super) fn same_source(
         (None, Some(true)) => ("a bundle", "packages"),
         (Some(_), Some(true)) | (None, Some(false)) | (_, None) => return Ok(()),
     };
-    Err(ActionError::unexpected(
-        format!("components from {wanted} on this host, or none"),
-        format!("those that Quorate installed from {seen}"),
+    Err(ActionError::new(
+        format!("Quorate installed this host's components from {seen}, not from {wanted}"),
         "keep the old `components.source`; only a reinstalled host can get them from another source",
     ))
 }

@@ -35,9 +35,8 @@ pub(super) async fn edit(
                 .await
                 .map_err(Attempt::Final)?;
             let Some(map) = map else {
-                return Err(Attempt::Final(ActionError::unexpected(
-                    format!("a ConfigMap {namespace}/{name}"),
-                    "there is none",
+                return Err(Attempt::Final(ActionError::new(
+                    format!("the ConfigMap {namespace}/{name} does not exist"),
                     "check whether kubeadm created this cluster",
                 )));
             };

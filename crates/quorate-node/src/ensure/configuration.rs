@@ -53,9 +53,8 @@ impl Act for state::ConfigurationRestored {
         let kept: Option<Value> = durable::read_json(&path)?;
         let text = kept.and_then(|map| map["data"][KEY].as_str().map(str::to_owned));
         let Some(text) = text else {
-            return Err(ActionError::unexpected(
-                "the backup of the configuration",
-                format!("none in {}", path.display()),
+            return Err(ActionError::new(
+                format!("{} has no backup of the configuration", path.display()),
                 "edit it manually: `kubectl -n kube-system edit configmap kubeadm-config`",
             ));
         };

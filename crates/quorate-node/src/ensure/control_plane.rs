@@ -37,9 +37,8 @@ impl Act for state::ControlPlane {
 
 /// The error for a manifest that is missing although kubeadm succeeded.
 pub(super) fn rendered_nothing(name: &str) -> ActionError {
-    ActionError::unexpected(
-        format!("kubeadm to render {name}.yaml"),
-        "no such file in its output",
+    ActionError::new(
+        format!("kubeadm did not render {name}.yaml"),
         "check whether the bundle's kubeadm is the version of the cluster file",
     )
 }

@@ -149,9 +149,9 @@ fn alone(node: &NodeName, pods: &[Value]) -> Result<(), ActionError> {
     if alone.is_empty() {
         return Ok(());
     }
-    Err(ActionError::unexpected(
-        format!("a controller for every pod on {node}"),
-        format!("none for {}", alone.join(", ")),
+    Err(ActionError::because(
+        format!("pods on {node} have no controller"),
+        alone.join(", "),
         "nothing would create them again: delete them, or run them elsewhere",
     ))
 }

@@ -21,9 +21,10 @@ impl Act for state::EndpointRemoved {
             .intersection(addresses)
             .next()
         {
-            return Err(ActionError::unexpected(
-                "addresses of other hosts",
-                format!("{own} is this host's own"),
+            return Err(ActionError::new(
+                format!(
+                    "cannot remove {own} from the API's endpoints: it is this host's own address"
+                ),
                 "plan again",
             ));
         }

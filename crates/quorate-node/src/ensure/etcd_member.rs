@@ -123,9 +123,12 @@ async fn joining_node(work: &Work<'_>, node: &Peer) -> Result<Option<Start>, Act
         return Ok(None);
     }
     if data {
-        return Err(ActionError::unexpected(
-            format!("no etcd data on {}, which joins as a new member", node.name),
-            format!("data in {}", facts::ETCD_DATA),
+        return Err(ActionError::new(
+            format!(
+                "{} joins etcd as a new member, but already has data in {}",
+                node.name,
+                facts::ETCD_DATA
+            ),
             "move that folder elsewhere: it belongs to a member that is not in the cluster any more",
         ));
     }
@@ -134,8 +137,11 @@ async fn joining_node(work: &Work<'_>, node: &Peer) -> Result<Option<Start>, Act
         .iter()
         .find(|member| member.peer_urls.iter().any(|url| *url == node.peer_url()))
         .ok_or_else(|| {
-            ActionError::unexpected(
-                format!("a learner for {} among etcd's members", node.peer_url()),
+            ActionError::because(
+                format!(
+                    "etcd has no learner for {} among its members",
+                    node.peer_url()
+                ),
                 names(&members),
                 "run `quorate apply` again: the learner is added first",
             )
@@ -201,8 +207,8 @@ async fn members(work: &Work<'_>) -> Result<Vec<quorate_etcd::Member>, ActionErr
             Err(_) => said.push(format!("{url}: no answer")),
         }
     }
-    Err(ActionError::unexpected(
-        "the member list of a quorum",
+    Err(ActionError::because(
+        "cannot get etcd's member list from a quorum",
         if urls.is_empty() {
             "no member's address is known".to_owned()
         } else {

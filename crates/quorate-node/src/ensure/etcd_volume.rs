@@ -48,9 +48,8 @@ async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(),
         node: mark.node,
     });
     let own = own.ok_or_else(|| {
-        ActionError::unexpected(
-            "a host with an ownership marker",
-            "it has none",
+        ActionError::new(
+            "this host has no ownership marker",
             "run `quorate apply`: it prepares hosts first",
         )
     })?;
@@ -128,8 +127,8 @@ fn unchanged_since_admission(work: &Work<'_>, now: &EtcdVolume) -> Result<(), Ac
     if then.as_ref() == Some(now) {
         return Ok(());
     }
-    Err(ActionError::unexpected(
-        format!("{} as it was a moment ago", now.device),
+    Err(ActionError::because(
+        format!("{} has just changed", now.device),
         format!("it was {then:?}, and is {now:?}"),
         "run the command again, and find out which program changes that disk",
     ))
@@ -158,9 +157,9 @@ async fn uuid_of(work: &Work<'_>, device: &Path) -> Result<String, ActionError> 
         _ => None,
     }
     .ok_or_else(|| {
-        ActionError::unexpected(
+        ActionError::because(
             format!(
-                "one file system with the label {LABEL} on {}",
+                "{} does not have exactly one file system with the label {LABEL}",
                 device.display()
             ),
             format!("{found:?}"),
@@ -181,9 +180,9 @@ async fn check_mounted(work: &Work<'_>, device: &EtcdDevice) -> Result<(), Actio
     {
         return Ok(());
     }
-    Err(ActionError::unexpected(
+    Err(ActionError::because(
         format!(
-            "{} on {TOP} and its folder on {}",
+            "{} is not mounted on both {TOP} and {}",
             volume.device,
             facts::ETCD_DATA
         ),

@@ -24,9 +24,8 @@ impl Act for state::Guarded {
             .iter()
             .any(|member| member.id == status.member_id && !member.is_learner);
         if !voter {
-            return Err(ActionError::unexpected(
-                format!("member {} to be a voter", status.member_id),
-                "it is not one",
+            return Err(ActionError::new(
+                format!("etcd member {} is not a voter", status.member_id),
                 "run `quorate status` to see the members",
             ));
         }

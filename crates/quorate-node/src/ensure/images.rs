@@ -55,9 +55,8 @@ pub(super) async fn of_bundle(
             .of(Role::Image)
             .find(|file| file.image.as_ref() == Some(image))
             .ok_or_else(|| {
-                ActionError::unexpected(
-                    format!("image {image} in the bundle"),
-                    format!("no such image in bundle {bundle}"),
+                ActionError::new(
+                    format!("bundle {bundle} has no image {image}"),
                     "build the bundle again, or use the one the plan was made with",
                 )
             })?;
@@ -83,9 +82,9 @@ async fn of_registry(work: &Work<'_>, image: &str) -> Result<(), ActionError> {
         }
     });
     pulled.await?.map_err(|status| {
-        ActionError::unexpected(
-            format!("the image {image} from its registry"),
-            shown::line(status.message()),
+        ActionError::because(
+            format!("cannot pull the image {image}"),
+            status.message(),
             "let this host reach the registry, or set `proxy` or `mirrors` under `components` in the cluster file",
         )
     })?;
@@ -102,9 +101,9 @@ async fn of_node(
     let there = list_images(work.tools, false, work.patience).await?;
     let missing: Vec<&str> = images.difference(&there).map(String::as_str).collect();
     if !missing.is_empty() {
-        return Err(ActionError::unexpected(
-            format!("the images that {of} runs"),
-            format!("without {}", missing.join(", ")),
+        return Err(ActionError::because(
+            format!("this host lacks images that {of} runs"),
+            missing.join(", "),
             "let containerd here reach their registry, or bring them with `ctr --namespace k8s.io images import`",
         ));
     }

@@ -11,9 +11,8 @@ impl Act for state::Keepalived {
             return Ok(());
         }
         if packages::Format::of(work.paths).is_none() {
-            return Err(ActionError::unexpected(
-                "keepalived on this host, or `apt-get` or `dnf` to install it",
-                "neither is there",
+            return Err(ActionError::new(
+                "this host has no keepalived, and neither `apt-get` nor `dnf` to install it",
                 "install keepalived there, or use separate load balancer hosts: `balancer: { on: hosts }`",
             ));
         }

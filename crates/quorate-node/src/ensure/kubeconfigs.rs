@@ -75,9 +75,11 @@ fn switch_back(
         let (new, old): (Vec<_>, Vec<_>) =
             (is.difference(was).collect(), was.difference(is).collect());
         let ([_, ..], [old]) = (&new[..], &old[..]) else {
-            return Err(ActionError::unexpected(
-                format!("one server to restore in {path}"),
-                format!("{} are gone from it", old.len()),
+            return Err(ActionError::new(
+                format!(
+                    "cannot tell which server to restore in {path}: {} were removed from it",
+                    old.len()
+                ),
                 "restore it manually from the backup in /var/lib/quorate/conversion/files",
             ));
         };

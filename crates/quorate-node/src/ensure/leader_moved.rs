@@ -53,9 +53,11 @@ async fn attempt(
         .await
         .map_err(|err| judge("this member's status", err))?;
     if status.member_id.0 != member.0 {
-        return Err(Attempt::Final(ActionError::unexpected(
-            format!("to be asked on the host of member {member}"),
-            format!("this one is member {}", status.member_id),
+        return Err(Attempt::Final(ActionError::new(
+            format!(
+                "this host runs etcd member {}, not member {member}",
+                status.member_id
+            ),
             "run `quorate status` to see which host is which member",
         )));
     }

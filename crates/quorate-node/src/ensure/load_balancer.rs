@@ -52,17 +52,16 @@ impl Act for state::LoadBalancer {
 pub(super) fn check(program: &Path, binary: &str) -> Result<(), ActionError> {
     let next = "copy this run's binary to the host again";
     if !is_id(binary) {
-        return Err(ActionError::unexpected(
-            "a binary's hash of 64 hexadecimal digits",
+        return Err(ActionError::because(
+            "the binary's hash is not 64 hexadecimal digits",
             binary,
             next,
         ));
     }
     let seen = digest_of(program)?;
     if seen != binary {
-        return Err(ActionError::unexpected(
-            format!("`{}` with hash {binary}", program.display()),
-            format!("hash {seen}"),
+        return Err(ActionError::new(
+            format!("`{}` has hash {seen}, not {binary}", program.display()),
             next,
         ));
     }
@@ -85,8 +84,8 @@ async fn unit(tools: &Tools, program: &Path, binary: &str) -> Result<String, Act
     if binary_of_unit(&text) == Some(binary) {
         Ok(text)
     } else {
-        Err(ActionError::unexpected(
-            format!("a unit that runs `{runs}` from `quorate lb unit`"),
+        Err(ActionError::because(
+            format!("`quorate lb unit` printed no unit that runs `{runs}`"),
             shown::tail(text.as_bytes()),
             "copy this run's binary to the host again",
         ))

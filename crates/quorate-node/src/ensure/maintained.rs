@@ -19,9 +19,8 @@ impl Act for state::Maintained {
         }
         let (command, begun) = (&self.command, work.paths.state(BEGUN));
         let rebooted = || {
-            ActionError::unexpected(
-                "the command to end",
-                "the host went down meanwhile",
+            ActionError::new(
+                "the host went down while the command ran",
                 "check the host; use --reboot instead of a command that reboots",
             )
         };
@@ -59,9 +58,11 @@ impl Act for state::Maintained {
         if ran.is_err() {
             // Its output stays on the host, because it may contain anything.
             durable::remove(&begun)?;
-            return Err(ActionError::unexpected(
-                format!("exit status 0 within {} s", command.timeout_s),
-                "a failure",
+            return Err(ActionError::new(
+                format!(
+                    "the command failed, or did not end within {} s",
+                    command.timeout_s
+                ),
                 format!(
                     "the node stays drained, and `journalctl -u {UNIT}` on it shows the output"
                 ),

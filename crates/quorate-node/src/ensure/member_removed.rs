@@ -46,9 +46,8 @@ async fn attempt(
         .map_err(|err| judge("this member's status", err))?;
     if status.member_id.0 == member.0 {
         // The member would end while it sends its response, and the caller could not know whether it was removed.
-        return Err(Attempt::Final(ActionError::unexpected(
-            format!("another member than {member} to remove it"),
-            "it is this host's own",
+        return Err(Attempt::Final(ActionError::new(
+            format!("etcd member {member} cannot remove itself"),
             "plan again: a remaining member has to remove it",
         )));
     }
@@ -62,9 +61,12 @@ async fn attempt(
         return disarm(client, &alarms, &members).await;
     };
     if !matches(there, peer_urls) {
-        return Err(Attempt::Final(ActionError::unexpected(
-            format!("member {member} at {}", list(peer_urls)),
-            format!("it is at {}", there.peer_urls.join(", ")),
+        return Err(Attempt::Final(ActionError::new(
+            format!(
+                "etcd member {member} is at {}, not at {}",
+                there.peer_urls.join(", "),
+                list(peer_urls)
+            ),
             "plan again, and look at `quorate status` first: the members have changed",
         )));
     }

@@ -242,9 +242,8 @@ fn apiserver(node: &Peer) -> SocketAddr {
 fn own_api(work: &Work<'_>) -> Result<Client, ActionError> {
     let manifests = work.seen.host(work.node)?.manifests.get()?;
     let address = clients::apiserver_address(manifests).ok_or_else(|| {
-        ActionError::unexpected(
-            "an apiserver on this host",
-            "no kube-apiserver.yaml with an --advertise-address",
+        ActionError::new(
+            "this host runs no API server: it has no kube-apiserver.yaml with an --advertise-address",
             "run `quorate status` to see the control-plane nodes",
         )
     })?;

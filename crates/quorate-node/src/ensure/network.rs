@@ -97,8 +97,8 @@ fn with_plugin(image: &str) -> String {
 /// The manifest in the bundle that is installed on this host.
 fn of_bundle(work: &Work<'_>) -> Result<String, ActionError> {
     let missing = |seen: &str| {
-        ActionError::unexpected(
-            format!("`{FLANNEL}` in the bundle installed here"),
+        ActionError::because(
+            format!("cannot read `{FLANNEL}` from this host's bundle"),
             seen,
             "build the bundle again, or use the one the plan was made with",
         )

@@ -78,9 +78,11 @@ fn is_idle(paths: &Paths) -> Result<(), ActionError> {
     let Some(namespace) = busy else {
         return Ok(());
     };
-    Err(ActionError::unexpected(
-        "a containerd without containers, because Quorate replaces its configuration",
-        format!("some in {}", namespace.display()),
+    Err(ActionError::new(
+        format!(
+            "Quorate has to replace containerd's configuration, but there are containers in {}",
+            namespace.display()
+        ),
         "stop them (`docker ps` or `ctr --namespace NAME tasks list` shows them), or use another host",
     ))
 }

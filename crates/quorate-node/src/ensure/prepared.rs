@@ -58,8 +58,8 @@ async fn modules(work: &Work<'_>, sysctls: &BTreeMap<String, String>) -> Result<
     {
         let load = Command::new("modprobe", TOOL_WITHIN).arg("br_netfilter");
         work.tools.run(load).await.map_err(|err| {
-            ActionError::unexpected(
-                "the kernel module br_netfilter, which kube-proxy's rules need",
+            ActionError::because(
+                "cannot load the kernel module br_netfilter, which kube-proxy's rules need",
                 err.to_string(),
                 "install the kernel's modules (RHEL 10: `dnf install kernel-modules-extra`); for local hosts run `modprobe br_netfilter` on the \
                  machine itself",
@@ -81,9 +81,8 @@ fn settings(paths: &Paths, wanted: &BTreeMap<String, String>) -> Result<(), Acti
             Some(seen) if at_least(&seen, value) => {}
             Some(_) => fs::write(&path, value).map_err(FileError::new("write", &path))?,
             None => {
-                return Err(ActionError::unexpected(
-                    format!("the kernel setting {name}"),
-                    "this kernel has no such setting",
+                return Err(ActionError::new(
+                    format!("this kernel has no setting {name}"),
                     "load the module it belongs to",
                 ));
             }

@@ -132,9 +132,8 @@ fn not_a_member(seen: &Observation, paths: &Paths, node: &Peer) -> Result<(), Ac
         .or_else(|| by_mark.filter(listed));
     match member {
         None => Ok(()),
-        Some(id) => Err(ActionError::unexpected(
-            format!("{} to be no member of etcd before it is reset", node.name),
-            format!("it is member {id}"),
+        Some(id) => Err(ActionError::new(
+            format!("cannot reset {}: it is still etcd member {id}", node.name),
             "remove the member first: `quorate remove` and `quorate replace` do it in that order",
         )),
     }
@@ -372,7 +371,7 @@ mod tests {
         let judge = |members: &[(u64, &str)]| not_a_member(&seen(members), &machine.paths, &peer());
         judge(&[one]).unwrap();
         let err = judge(&[one, (3, "https://10.0.0.3:2380")]).unwrap_err();
-        assert!(err.to_string().contains("it is member"), "{err}");
+        assert!(err.to_string().contains("it is still etcd member"), "{err}");
         // The peer URL differs from the cluster file, but the marker still names the member.
         machine.write(
             "/var/lib/quorate/etcd-member.json",

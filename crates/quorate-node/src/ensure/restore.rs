@@ -66,8 +66,10 @@ async fn stage(
     let etcd = etcd_manifest(work)?;
     let own_url = etcd.flag("initial-advertise-peer-urls").unwrap_or_default();
     if own_url != peer_url || etcd.flag("wal-dir").is_some() {
-        return Err(ActionError::unexpected(
-            format!("etcd at {peer_url}, with its log in its data directory"),
+        return Err(ActionError::because(
+            format!(
+                "a restore needs etcd at {peer_url} with its log in its data directory, but etcd.yaml differs"
+            ),
             format!(
                 "{own_url}, --wal-dir {}",
                 etcd.flag("wal-dir").unwrap_or("not set")

@@ -46,9 +46,8 @@ impl Act for state::ServingCertificate {
                 .phase(&["certs", "apiserver"])
                 .await?;
             if !has_names(&staging.join("apiserver.crt"), settings, node)? {
-                return Err(ActionError::unexpected(
-                    "kubeadm to issue a certificate with all names",
-                    "some are missing from it",
+                return Err(ActionError::new(
+                    "kubeadm issued a certificate that lacks some of the requested names",
                     "check whether this host's kubeadm is the cluster's version",
                 ));
             }

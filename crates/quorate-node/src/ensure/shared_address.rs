@@ -58,20 +58,18 @@ pub(crate) async fn set(
 ) -> Result<(), ActionError> {
     for program in ["keepalived", "nft"] {
         if !installed(work.paths, program) {
-            return Err(ActionError::unexpected(
-                format!("{program} on this host"),
-                "it is not installed",
+            return Err(ActionError::new(
+                format!("{program} is not installed on this host"),
                 "run `quorate apply`, which installs it, or install the package of that name there",
             ));
         }
     }
     let interface = interface_of(node.address).ok_or_else(|| {
-        ActionError::unexpected(
+        ActionError::new(
             format!(
-                "an interface with {}, where its peers reach it",
+                "no interface of this host has {}, where its peers reach it",
                 node.address
             ),
-            "none has it",
             "look at `ip address` on this host, and at its `address` in the cluster file",
         )
     })?;

@@ -35,9 +35,8 @@ impl Act for state::Voter {
 async fn promote(paths: &Paths, client: &Client, url: &str) -> Result<(), Attempt> {
     let members = agreed(client).await?;
     let member = by_peer_url(&members, url).ok_or_else(|| {
-        Attempt::Final(ActionError::unexpected(
-            format!("a learner for {url}"),
-            "no such member",
+        Attempt::Final(ActionError::new(
+            format!("etcd has no learner for {url}"),
             "run `quorate apply` again: the learner is added first",
         ))
     })?;

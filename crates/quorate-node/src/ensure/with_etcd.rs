@@ -122,7 +122,10 @@ async fn leadership_goes_to_a_voter_that_was_named() {
     })
     .await
     .unwrap_err();
-    assert!(err.to_string().contains("this one is member"), "{err}");
+    assert!(
+        err.to_string().contains("this host runs etcd member"),
+        "{err}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,7 +154,7 @@ async fn a_member_is_removed_by_id_and_address_together() {
     assert!(err.contains("the members have changed"), "{err}");
     let err = remove(permitted(&lab, &all, one).await, one, &own).await;
     let err = err.unwrap_err().to_string();
-    assert!(err.contains("it is this host's own"), "{err}");
+    assert!(err.contains("cannot remove itself"), "{err}");
     let err = remove(permitted(&lab, &all, one).await, three, &right).await;
     assert!(matches!(err, Err(ActionError::Refused(_))), "{err:?}");
     assert_eq!(count().await, 4);

@@ -34,9 +34,8 @@ async fn clear(work: &Work<'_>) -> Result<(), ActionError> {
     let bootstrap = work.paths.kubernetes("bootstrap-kubelet.conf");
     let ca = work.paths.pki("ca.crt");
     if work.paths.pki("ca.key").exists() || work.paths.manifest("kube-apiserver").exists() {
-        return Err(ActionError::unexpected(
-            "a host that is not a control-plane node",
-            "it has a certificate authority or an apiserver",
+        return Err(ActionError::new(
+            "this host is a control-plane node: it has a certificate authority or an API server",
             "remove it from the control plane first",
         ));
     }

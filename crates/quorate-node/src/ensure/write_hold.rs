@@ -77,7 +77,11 @@ pub(crate) async fn stand_by(
 ) -> Result<(), ActionError> {
     let leader = MemberId(leader.0);
     let cannot = |why: String| {
-        ActionError::unexpected("to hold writes back", why, "clients repeat failed writes")
+        ActionError::because(
+            "cannot hold writes back",
+            why,
+            "clients repeat failed writes",
+        )
     };
     let of_etcd = |error: EtcdError| cannot(shown::chain(&error));
     let local = clients::etcd(paths, clients::LOCAL_ETCD)?;

@@ -156,5 +156,8 @@ async fn a_member_without_a_quorum_gives_a_snapshot_and_no_turn() {
     assert!(has_content(&etcd, &content).await.unwrap());
     content.keys = 2;
     let error = has_content(&etcd, &content).await.unwrap_err();
-    assert!(error.to_string().contains("expected 2 keys"), "{error}");
+    assert!(
+        error.to_string().contains("the backup recorded 2 keys"),
+        "{error}"
+    );
 }

@@ -53,9 +53,11 @@ pub(super) fn is_not_configured(paths: &Paths, repository: &Repository) -> Resul
         let lines = text.lines().filter_map(|line| line.split('#').next());
         let mut words = lines.flat_map(str::split_whitespace);
         if words.any(|word| word.trim_end_matches('/') == url) {
-            return Err(ActionError::unexpected(
-                format!("one entry for the package repository {url}, which Quorate writes"),
-                format!("another one in {}", file.display()),
+            return Err(ActionError::new(
+                format!(
+                    "{} already lists the package repository {url}",
+                    file.display()
+                ),
                 "remove that entry: apt rejects two with different key files",
             ));
         }
@@ -83,11 +85,11 @@ pub(super) async fn fetch_key(
     durable::remove(&file)?;
     let seen = match end {
         Ok(_) if key.contains("-----BEGIN PGP PUBLIC KEY BLOCK-----") => return Ok(key),
-        Ok(_) => "something else".to_owned(),
+        Ok(_) => "the file is not an armored PGP key".to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(ActionError::unexpected(
-        format!("a public key at {url}"),
+    Err(ActionError::because(
+        format!("cannot download a public key from {url}"),
         seen,
         format!(
             "this host needs access to it, if necessary through `components.proxy`, and the package ca-certificates; or set `{}.key`",

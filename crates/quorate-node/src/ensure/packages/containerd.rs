@@ -80,9 +80,9 @@ async fn of_the_vendor(manager: &Manager<'_>, vendor: &Repository) -> Result<Str
     let offered = offered.remove(VENDORS).unwrap_or_default();
     match newest(&offered, is_second) {
         Some(version) => Ok(format!("{VENDORS}={version}")),
-        None => Err(ActionError::unexpected(
-            format!("{VENDORS} 2.x in {}", vendor.url),
-            listed(&offered),
+        None => Err(ActionError::because(
+            format!("{} does not offer {VENDORS} 2.x", vendor.url),
+            format!("it has {}", listed(&offered)),
             "update the mirror in `components.containerd.repository`, or install containerd 2 on this host yourself",
         )),
     }
@@ -95,8 +95,8 @@ async fn displaces_nothing(manager: &Manager<'_>, package: &str) -> Result<(), A
         let mut removed = apt::removed_for(&manager.runner, package).await?;
         removed.retain(|name| name != "runc");
         if !removed.is_empty() {
-            return Err(ActionError::unexpected(
-                format!("no package that conflicts with {package}"),
+            return Err(ActionError::because(
+                format!("installed packages conflict with {package}"),
                 removed.join(", "),
                 "remove them if nothing needs them, or install containerd 2 on this host yourself",
             ));
@@ -107,9 +107,10 @@ async fn displaces_nothing(manager: &Manager<'_>, package: &str) -> Result<(), A
     }
     let containers = fs::read_dir(paths.at(CONTAINERS_OF_RUNC));
     if containers.is_ok_and(|mut containers| containers.next().is_some()) {
-        return Err(ActionError::unexpected(
-            format!("no containers of the runc that {VENDORS} would replace"),
-            format!("some in {CONTAINERS_OF_RUNC}"),
+        return Err(ActionError::new(
+            format!(
+                "{VENDORS} would replace runc, which still has containers in {CONTAINERS_OF_RUNC}"
+            ),
             "stop them (`runc list` shows them), or install containerd 2 on this host yourself",
         ));
     }

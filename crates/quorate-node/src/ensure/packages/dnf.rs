@@ -121,8 +121,11 @@ pub(super) async fn install(
             Ok(_) => {}
             // dnf checks the signature of each package, after its download.
             Err(CommandError::Ended { said, .. }) if said.contains("GPG check FAILED") => {
-                let expected = "packages that are signed by the key of their repository";
-                return Err(ActionError::unexpected(expected, said, COMPARE));
+                return Err(ActionError::because(
+                    "packages are not signed by the key of their repository",
+                    said,
+                    COMPARE,
+                ));
             }
             Err(other) => return Err(other.into()),
         }

@@ -24,9 +24,8 @@ impl<'a> Manager<'a> {
         packages: Option<&'a Packages>,
     ) -> Result<Self, ActionError> {
         let format = Format::of(work.paths).ok_or_else(|| {
-            ActionError::unexpected(
-                "`apt-get` or `dnf` on this host",
-                "neither is there",
+            ActionError::new(
+                "this host has neither `apt-get` nor `dnf`",
                 "let `components.source` be `bundle`, which needs no packages",
             )
         })?;
@@ -93,9 +92,11 @@ impl<'a> Manager<'a> {
         let key = match (&repository.key, self.format) {
             (Key::Given { text, .. }, _) => Some(text.clone()),
             (Key::Published(url), _) if !url.starts_with("https://") => {
-                return Err(ActionError::unexpected(
-                    "a repository with TLS, or its key",
-                    &repository.url,
+                return Err(ActionError::new(
+                    format!(
+                        "the package repository {} has neither TLS nor a key",
+                        repository.url
+                    ),
                     format!("set `{}.key`", repository.group),
                 ));
             }

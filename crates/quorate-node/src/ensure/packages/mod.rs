@@ -47,9 +47,8 @@ pub(super) async fn install(
     packages: &Packages,
 ) -> Result<BTreeMap<String, String>, ActionError> {
     if packages.official.is_none() && Format::of(work.paths) != Some(Format::Deb) {
-        return Err(ActionError::unexpected(
-            "a Debian-based system, with `apt-get`",
-            "there is none here",
+        return Err(ActionError::new(
+            "this host has no `apt-get`, so it is not a Debian-based system",
             "let `components.source` be `official`, which also works with dnf, or `bundle`, which needs no packages",
         ));
     }
@@ -118,9 +117,10 @@ pub(super) async fn download(
             let offered = offered.remove("kubelet").unwrap_or_default();
             let prefix = format!("{kubernetes}-");
             let version = newest(&offered, |one| one.starts_with(&prefix)).ok_or_else(|| {
-                ActionError::unexpected(
-                    format!("the package kubelet {kubernetes} in this host's repositories"),
-                    "no such version",
+                ActionError::new(
+                    format!(
+                        "this host's repositories do not offer the package kubelet {kubernetes}"
+                    ),
                     format!(
                         "each minor version has its own repository: change it in {}",
                         manager.format.sources()
@@ -159,10 +159,9 @@ fn nothing_in_the_way(paths: &Paths) -> Result<(), ActionError> {
         for name in Packages::NAMES {
             let program = Path::new(folder).join(name);
             if paths.at(&program).exists() {
-                return Err(ActionError::unexpected(
-                    format!("{name} of the package alone"),
+                return Err(ActionError::new(
                     format!(
-                        "another one at {}, which would be run instead",
+                        "{} would run instead of the package's {name}",
                         program.display()
                     ),
                     "move it away, if nothing needs it",
@@ -185,9 +184,11 @@ async fn missing(
             Some(package) if packages.accepts(&package.version) => {}
             // apt itself refuses to downgrade a package, or to change a held one. dnf would do both.
             Some(package) if manager.format == Format::Rpm => {
-                return Err(ActionError::unexpected(
-                    format!("{name} {}, or none", packages.version),
-                    &package.version,
+                return Err(ActionError::new(
+                    format!(
+                        "this host already has {name} {}, not {}",
+                        package.version, packages.version
+                    ),
                     "`quorate upgrade` changes the version of a node; on a new host remove the package; after an interrupted dnf run `dnf remove --duplicates`",
                 ));
             }
@@ -210,9 +211,12 @@ async fn chosen(
         if let Some(version) = newest(there, |version| packages.accepts(version)) {
             return Ok(format!("{name}={version}"));
         }
-        Err(ActionError::unexpected(
-            format!("{name} {} in {}", packages.version, repository.url),
-            listed(there),
+        Err(ActionError::because(
+            format!(
+                "{} does not offer {name} {}",
+                repository.url, packages.version
+            ),
+            format!("it has {}", listed(there)),
             match packages.official {
                 Some(_) => {
                     "let `kubernetes`, and `components.version` if you have set it, name a version that is there"
@@ -253,9 +257,8 @@ async fn known(manager: &Manager<'_>, name: &str) -> Result<(), ActionError> {
     if manager.offered(None, &[name]).await?.contains_key(name) {
         return Ok(());
     }
-    Err(ActionError::unexpected(
-        format!("the package {name} in the distribution's repositories"),
-        "no version of it",
+    Err(ActionError::new(
+        format!("the distribution's repositories do not offer the package {name}"),
         format!(
             "look at {} on this host, or install it",
             manager.format.sources()
@@ -276,13 +279,12 @@ async fn held(
     }
     let missing = missing(manager, packages).await?;
     if !missing.is_empty() {
-        return Err(ActionError::unexpected(
+        return Err(ActionError::new(
             format!(
-                "{} at {} after their installation",
+                "the package manager does not list {} at {} after their installation",
                 missing.join(", "),
                 packages.version
             ),
-            "the package manager does not list them as installed",
             "`dpkg --audit` or `dnf check` on this host shows the problem",
         ));
     }
@@ -299,12 +301,12 @@ async fn as_they_say(work: &Work<'_>, packages: &Packages) -> Result<(), ActionE
     if said == kubernetes {
         return Ok(());
     }
-    Err(ActionError::unexpected(
+    Err(ActionError::because(
         format!(
-            "kubeadm {kubernetes} in the package kubeadm {}",
+            "the package kubeadm {} does not contain kubeadm {kubernetes}",
             packages.version
         ),
-        said,
+        format!("it has {said}"),
         "ask the repository's operator: the package does not match its version",
     ))
 }

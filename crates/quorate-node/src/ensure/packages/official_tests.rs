@@ -82,7 +82,7 @@ async fn what_the_owner_has_stays() {
         (
             "/script/apt-get",
             "echo 'Remv runc [1.1]'; echo 'Remv podman [4.3]'\n",
-            "seen podman;",
+            ": podman;",
         ),
         (
             "/etc/apt/sources.list.d/k8s.list",
@@ -92,7 +92,7 @@ async fn what_the_owner_has_stays() {
         (
             "/script/apt-helper",
             "echo '<html>' >\"$5\"\n",
-            "something else",
+            "not an armored PGP key",
         ),
     ] {
         let machine = debian("1.6.20~ds1-1");
@@ -166,7 +166,10 @@ async fn with_dnf() {
     // dnf would downgrade the package.
     machine.write("/rpms", "kubelet|1.35.5-150500.1.1\n");
     let error = installed_on(&machine, &official()).await.unwrap_err();
-    assert!(error.to_string().contains("seen 1.35.5-"), "{error}");
+    assert!(
+        error.to_string().contains("already has kubelet 1.35.5-"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

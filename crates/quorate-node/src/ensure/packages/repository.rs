@@ -87,9 +87,12 @@ impl Repository {
             ("", "")
         };
         if version.is_empty() || !version.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return Err(ActionError::unexpected(
-                "a distribution with containerd 2, or one for which Docker publishes it",
-                format!("{} {}", field("ID"), field("VERSION_ID")),
+            return Err(ActionError::new(
+                format!(
+                    "neither the distribution nor Docker publishes containerd 2 for {} {}",
+                    field("ID"),
+                    field("VERSION_ID")
+                ),
                 "install containerd 2 on this host yourself",
             ));
         }
@@ -111,8 +114,8 @@ impl Repository {
     pub(super) fn unusable(&self, said: &str) -> ActionError {
         let Self { url, group, .. } = self;
         if !UNSIGNED.iter().any(|word| said.contains(word)) {
-            return ActionError::unexpected(
-                format!("the package repository {url}"),
+            return ActionError::because(
+                format!("cannot read the package repository {url}"),
                 said,
                 format!(
                     "check that this host can reach it (`curl -I`), and that `{group}.repository` is right"
@@ -120,8 +123,10 @@ impl Repository {
             );
         }
         let origin = self.key.origin();
-        ActionError::unexpected(
-            format!("the package repository {url}, signed by the key in {origin}"),
+        ActionError::because(
+            format!(
+                "cannot verify that the package repository {url} is signed by the key in {origin}"
+            ),
             said,
             if said.contains("EXPKEYSIG") || said.contains("expired") {
                 format!(

@@ -184,13 +184,13 @@ async fn what_cannot_be_installed() {
         (
             "apt-cache",
             "echo 'kubeadm | 1.35.3-1.1 | x'\n".to_owned(),
-            "expected kubeadm 1.35.4-1.1 in http://packages.example.org/deb/, seen 1.35.3-1.1;",
+            "http://packages.example.org/deb/ does not offer kubeadm 1.35.4-1.1: it has 1.35.3-1.1;",
         ),
-        ("apt-cache", "true\n".to_owned(), "seen no version of it;"),
+        ("apt-cache", "true\n".to_owned(), "it has no version of it;"),
         (
             "kubeadm",
             "echo v1.35.3\n".to_owned(),
-            "expected kubeadm 1.35.4 in the package kubeadm 1.35.4-1.1, seen 1.35.3;",
+            "the package kubeadm 1.35.4-1.1 does not contain kubeadm 1.35.4: it has 1.35.3;",
         ),
     ] {
         let machine = machine(&["1.35.4-1.1"]);

@@ -106,9 +106,8 @@ pub(super) fn text(config: &Value) -> Result<String, ActionError> {
 }
 
 fn unusable() -> ActionError {
-    ActionError::unexpected(
-        "a ClusterConfiguration of kubeadm.k8s.io/v1beta4 in the ConfigMap kube-system/kubeadm-config",
-        "something else",
+    ActionError::new(
+        "the ConfigMap kube-system/kubeadm-config has no ClusterConfiguration of kubeadm.k8s.io/v1beta4",
         "convert it with `kubeadm config migrate`, and store it with `kubectl edit`",
     )
 }

@@ -66,8 +66,8 @@ pub(super) async fn switch(work: &Work<'_>, text: &str) -> Result<(), ActionErro
         let now = process(work).await.map_err(|error| shown::chain(&error))?;
         if now != started || now == "0" {
             let error = kubelet_error(work.tools, "kubelet").await;
-            return Ok(Err(ActionError::unexpected(
-                "a running kubelet",
+            return Ok(Err(ActionError::because(
+                "the kubelet is not running",
                 error.unwrap_or_else(|| "it has exited".to_owned()),
                 "`journalctl -u kubelet` on this host shows more",
             )));

@@ -93,9 +93,9 @@ async fn wait_until_healthy(
         let (ids, last) = &mut *starts.lock().expect("no holder of the lock panics");
         ids.extend(&created - &before);
         if ids.len() >= STARTS_MAX {
-            return Ok(Err(ActionError::unexpected(
-                format!("{pod} to run"),
-                format!("it exits after each start: {last}"),
+            return Ok(Err(ActionError::because(
+                format!("{pod} exits after each start"),
+                last,
                 "its logs are in /var/log/pods on this host",
             )));
         }

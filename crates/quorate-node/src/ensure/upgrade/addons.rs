@@ -149,8 +149,8 @@ async fn roll_out(
         return Ok(());
     };
     set(previous).await?;
-    Err(ActionError::unexpected(
-        format!("{name} to run {image}"),
+    Err(ActionError::because(
+        format!("{name} did not become ready with {image}"),
         state,
         format!(
             "it has {previous} again; `kubectl -n kube-system get events` shows why its pods were not ready"

@@ -114,9 +114,8 @@ fn with_peer_ca(text: &str, file: &str) -> Option<String> {
 }
 
 fn unreadable() -> ActionError {
-    ActionError::unexpected(
-        "a ClusterConfiguration in the ConfigMap kube-system/kubeadm-config",
-        "no YAML mapping",
+    ActionError::new(
+        "the ClusterConfiguration in the ConfigMap kube-system/kubeadm-config is not a YAML mapping",
         "correct it with `kubectl edit`",
     )
 }

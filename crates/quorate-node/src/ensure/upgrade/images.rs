@@ -31,9 +31,9 @@ pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), A
     let missing: Vec<&str> = others.difference(&present).map(String::as_str).collect();
     for (pulled, image) in missing.iter().enumerate() {
         work.progress.say(format!("pulling {image}"));
-        pull::pull(&work.paths.at(CONTAINERD), image).await.map_err(|status| ActionError::unexpected(
-            format!("the images {}", missing[pulled..].join(", ")),
-            shown::line(status.message()),
+        pull::pull(&work.paths.at(CONTAINERD), image).await.map_err(|status| ActionError::because(
+            format!("cannot pull the images {}", missing[pulled..].join(", ")),
+            status.message(),
             "let containerd reach their registry, or import them with `ctr --namespace k8s.io images import`",
         ))?;
     }

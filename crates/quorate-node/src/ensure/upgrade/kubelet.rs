@@ -177,9 +177,8 @@ async fn restart(
             .parse()
             .is_ok_and(|restarts: u32| restarts >= RESTARTS_MAX)
         {
-            return Ok(Err(ActionError::unexpected(
-                "a running kubelet",
-                format!("{RESTARTS_MAX} restarts"),
+            return Ok(Err(ActionError::new(
+                format!("the kubelet has restarted {RESTARTS_MAX} times"),
                 "it exits after each start",
             )));
         }
@@ -225,9 +224,9 @@ pub(super) async fn command_line(work: &Work<'_>) -> Result<Vec<String>, ActionE
     let words: Vec<String> = text.split_terminator('\0').map(str::to_owned).collect();
     match words.first() {
         Some(program) if program.starts_with('/') && program.ends_with("/kubelet") => Ok(words),
-        other => Err(ActionError::unexpected(
-            "a kubelet as the process of kubelet.service",
-            other.map_or("none", String::as_str),
+        other => Err(ActionError::because(
+            "kubelet.service does not run a kubelet",
+            other.map_or("it has no process", String::as_str),
             "`systemctl status kubelet` on this host shows more",
         )),
     }

@@ -68,9 +68,8 @@ impl Staged {
 }
 
 fn not_staged() -> ActionError {
-    ActionError::unexpected(
-        "a staged upgrade",
-        "none",
+    ActionError::new(
+        "this host has no staged upgrade",
         format!("delete /var/lib/quorate/{UPGRADE} on this host, and run `quorate upgrade` again"),
     )
 }

@@ -39,9 +39,8 @@ pub(super) async fn ensure(
     let spec = &work.claim.intent.spec;
     components::same_source(installed, spec.packages.as_ref())?;
     if !checks::is_packaged(work, kubelet).await? {
-        return Err(ActionError::unexpected(
-            "a kubelet from a package",
-            "one that no package owns",
+        return Err(ActionError::new(
+            "no package owns this host's kubelet",
             "upgrade this cluster with a bundle: `components: { source: bundle }`",
         ));
     }
@@ -104,9 +103,8 @@ fn archive(
         files.find(|file| file.file_name().to_string_lossy().starts_with(&start))
     });
     found.map(|file| file.path()).ok_or_else(|| {
-        ActionError::unexpected(
-            format!("the new package {name} in the package manager's cache"),
-            "it is not there after the download",
+        ActionError::new(
+            format!("the package {name} is not in the package manager's cache after its download"),
             format!("install {name} from its package, and let apt or dnf keep downloads in its default place"),
         )
     })
