@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::pace;
 
-/// The signs of overload during one wait for missing information.
+/// The signs of overload during one wait for missing information or for readiness.
 #[derive(Debug, Default)]
 pub(crate) struct Overload {
     /// The highest Raft index that a member has reported.
@@ -17,7 +17,7 @@ pub(crate) struct Overload {
 }
 
 impl Overload {
-    /// Records an attempt that lacked information. It shows overload if it was slow although every host responded, and etcd has committed more.
+    /// Records an attempt that did not end the wait. It shows overload if it was slow although every host responded, and etcd has committed more.
     pub(crate) fn note(&mut self, seen: &Observation, took: Duration) {
         let index = members(seen).map(|member| member.raft_index).max();
         let has_advanced = self.index.is_some() && index > self.index;

@@ -354,6 +354,9 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
             if matches!(&hold, Hold::Refused(refusals) if refusals.iter().all(is_missing)) {
                 overload.note(seen, began.elapsed());
                 usual = usual.max(longest);
+            } else if matches!(&hold, Hold::PlanChanged(change) if change.only_waits()) {
+                // An overloaded API server responds, but is unready because its own check of etcd times out.
+                overload.note(seen, began.elapsed());
             }
             let patience = overload.patience(usual);
             if since.elapsed() >= patience || self.stop.asked() >= Stop::BeforeNextEffect {

@@ -135,19 +135,26 @@ async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
         ensure: Ensure::Host(HostState::Serving(state::Serving { node: peer })),
         ..action.clone()
     };
-    for (extra, lasts_s, missing_s, completes) in [
-        (&wait, 60, 0, true),
-        (&wait, 600, 0, false),
-        (&action, 60, 0, false),
+    for (extra, lasts_s, missing_s, report_ms, completes) in [
+        (&wait, 60, 0, 20, true),
+        (&wait, 600, 0, 20, false),
+        (&action, 60, 0, 20, false),
         // The API server that the run waits for stops responding.
-        (&wait, 5, 55, true),
-        (&wait, 5, 600, false),
-        (&action, 5, 55, false),
+        (&wait, 5, 55, 20, true),
+        (&wait, 5, 600, 20, false),
+        (&action, 5, 55, 20, false),
+        // Only a slow cluster gets more time, and only for a wait.
+        (&wait, 200, 0, 20, false),
+        (&wait, 200, 0, 3000, true),
+        (&wait, 600, 0, 3000, false),
+        (&action, 200, 0, 3000, false),
     ] {
         MISSING_UNTIL.set(Some(
             Instant::now() + Duration::from_secs(lasts_s + missing_s),
         ));
         let fake = Fake::default();
+        fake.etcd_runs.set(true);
+        fake.report_takes.set(Duration::from_millis(report_ms));
         let whole = plan_of(vec![stage("A", vec![step("cp-1", "a")])]);
         WHOLE.set(whole.clone());
         EXTRA.set(Some((
@@ -165,10 +172,20 @@ async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
             &stop,
             &mut ignore,
         );
+        let commits = async {
+            loop {
+                fake.raft_index.set(fake.raft_index.get() + 1);
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let verdict = tokio::select! {
+            verdict = run => verdict,
+            never = commits => never,
+        };
         assert_eq!(
-            run.await == Verdict::Done,
+            verdict == Verdict::Done,
             completes,
-            "{extra:?}, {lasts_s} s, then {missing_s} s"
+            "{extra:?}, {lasts_s} s, then {missing_s} s, reports take {report_ms} ms: {verdict:?}"
         );
         assert_eq!(fake.asked.borrow().is_empty(), !completes);
     }
