@@ -12,7 +12,7 @@ use crate::{
     error::ActionError,
     facts::{self, CONTAINERD},
     paths::Paths,
-    pull, shown,
+    pull,
 };
 
 /// containerd's default folder for images.
