@@ -248,6 +248,6 @@ mod tests {
 
         write(&paths, "pki/ca.key", "foreign");
         let error = put_back(&paths, backup.path()).unwrap_err().to_string();
-        assert!(error.contains("ca.key as in the backup"), "{error}");
+        assert!(error.contains("ca.key differs from the file"), "{error}");
     }
 }

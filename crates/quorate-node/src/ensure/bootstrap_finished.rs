@@ -92,7 +92,7 @@ mod tests {
         ] {
             let err = enough_vote(&bootstrap, &[one(), second]).unwrap_err();
             let (expected, seen) = (
-                "2 of 3 initial control-plane nodes to vote",
+                "2 of 3 initial control-plane nodes must vote",
                 "not yet: cp-2, cp-3",
             );
             let text = err.to_string();

@@ -320,7 +320,7 @@ mod tests {
         assert!(same_source(None, Some(&from)).is_ok() && same_source(None, None).is_ok());
         let err = same_source(before.as_ref(), None).unwrap_err();
         assert!(
-            err.to_string().contains("from a bundle on this host"),
+            err.to_string().contains("from packages, not from a bundle"),
             "{err}"
         );
     }

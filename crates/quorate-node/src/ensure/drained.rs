@@ -217,6 +217,6 @@ mod tests {
         assert!(alone(&node, &[pod("ReplicaSet", "Running", json!({}))]).is_ok());
         let lonely = json!({ "metadata": { "namespace": "a", "name": "b" } });
         let error = alone(&node, &[lonely]).unwrap_err().to_string();
-        assert!(error.contains("none for a/b"), "{error}");
+        assert!(error.contains("have no controller: a/b"), "{error}");
     }
 }

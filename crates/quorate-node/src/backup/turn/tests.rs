@@ -156,8 +156,5 @@ async fn a_member_without_a_quorum_gives_a_snapshot_and_no_turn() {
     assert!(has_content(&etcd, &content).await.unwrap());
     content.keys = 2;
     let error = has_content(&etcd, &content).await.unwrap_err();
-    assert!(
-        error.to_string().contains("the backup recorded 2 keys"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("etcd had 2 keys"), "{error}");
 }

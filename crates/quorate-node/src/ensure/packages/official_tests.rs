@@ -78,7 +78,7 @@ async fn the_distributions_containerd_2_comes_first() {
 #[tokio::test]
 async fn what_the_owner_has_stays() {
     for (file, text, expected) in [
-        ("/run/runc/4f2a/state.json", "{}", "some in /run/runc"),
+        ("/run/runc/4f2a/state.json", "{}", "containers in /run/runc"),
         (
             "/script/apt-get",
             "echo 'Remv runc [1.1]'; echo 'Remv podman [4.3]'\n",

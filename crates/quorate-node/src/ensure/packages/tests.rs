@@ -242,7 +242,7 @@ async fn another_kubeadm_in_the_way() {
         .unwrap_err()
         .to_string();
     assert!(
-        err.contains("another one at /usr/local/bin/kubeadm"),
+        err.contains("/usr/local/bin/kubeadm would run instead"),
         "{err}"
     );
     assert!(!machine.paths.at("/asked").exists());
