@@ -227,11 +227,11 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     let before = members(hosts, "cp-1")?;
     let refused = play(stage, OLDEST, SITE, &[])?;
     stage.check(
-        "with a master down a play that would let masters join stops",
+        "a play that joins nodes stops while a control-plane node is down",
         !refused.status.success(),
     );
     stage.check(
-        "it says which master it does not see",
+        "it names the unreachable node",
         said(&refused).contains("cp-3"),
     );
     stage.check_eq(
@@ -406,7 +406,7 @@ fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let learner = format!("{ETCDCTL} member list | grep -q 'true$'");
     for (when, condition) in [
         (
-            "the first master has containerd",
+            "the first control-plane node has containerd",
             "test -e /etc/systemd/system/containerd.service",
         ),
         (

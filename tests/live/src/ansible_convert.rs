@@ -92,7 +92,7 @@ fn there_and_back(stage: &mut Stage, hosts: &Bare) -> Result<()> {
         &1,
     );
     stage.check(
-        "and the master has another certificate by then",
+        "and the control-plane node has another certificate by then",
         hosts.run(FIRST_NODE, SWITCHED)? != before,
     );
     refused(stage, hosts)?;
@@ -100,7 +100,7 @@ fn there_and_back(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let undone = play(stage, OLDEST, CONVERT, &undo)?;
     stage.check("a play takes all that back", undone.status.success());
     stage.check_eq(
-        "and the master has the files that it had",
+        "and the control-plane node has the files that it had",
         &hosts.run(FIRST_NODE, SWITCHED)?,
         &before,
     );

@@ -372,19 +372,19 @@ impl Case {
         self.hosts.power_on("lb-1")?;
         self.hosts.booted("lb-1")?;
         stage.check_eq(
-            "a balancer nobody answers on: exit code",
+            "an unresponsive load balancer: exit code",
             &output.status.code(),
             &Some(5),
         );
         says(
             stage,
-            "a balancer nobody answers on",
+            "an unresponsive load balancer",
             &said(&output),
             &["lb-1"],
         );
         same(
             stage,
-            "a balancer nobody answers on: nothing changed on the master",
+            "an unresponsive load balancer: nothing changed on the control-plane node",
             &listings(&self.hosts, &["cp-1"])?,
             &before,
         );

@@ -45,7 +45,7 @@ pub const BENCHES: &[Case] = &[
         full: true,
         budget_s: 1800,
         kubernetes: None,
-        about: "a dead master replaced by hand, with kubeadm, and by Quorate, in turn",
+        about: "a dead control-plane node replaced by hand, with kubeadm, and by Quorate, in turn",
         run: replace,
     },
     Case {
@@ -61,7 +61,7 @@ pub const BENCHES: &[Case] = &[
         full: true,
         budget_s: 1800,
         kubernetes: None,
-        about: "three masters by quorate apply and by plays, with Ansible's connections and with Mitogen's",
+        about: "three control-plane nodes by quorate apply and by plays, with Ansible's connections and with Mitogen's",
         run: bench_orchestrate::run,
     },
     Case {
@@ -69,7 +69,7 @@ pub const BENCHES: &[Case] = &[
         full: true,
         budget_s: 1800,
         kubernetes: None,
-        about: "a single master becomes three under load: gaps, failed requests, and what each stage took",
+        about: "a single control-plane node becomes three under load: gaps, failed requests, and what each stage took",
         run: bench_convert::run,
     },
     Case {
@@ -142,7 +142,7 @@ fn replace(stage: &mut Stage) -> Result<()> {
     }
     let load = fs::read_to_string("/proc/loadavg")?;
     println!(
-        "a dead master replaced, from its removal to a serving successor, {rounds} of each kind in turn"
+        "a dead control-plane node replaced, from its removal to a serving successor, {rounds} of each kind in turn"
     );
     println!("load average of this machine: {}", load.trim());
     let (hand, quorate) = (Figures::of(by_hand), Figures::of(by_quorate));
@@ -251,7 +251,7 @@ impl Bench {
             .iter()
             .map(String::as_str)
             .find(|one| voters(self.control_plane_nodes.hosts(), one).is_ok())
-            .context("a master answers")
+            .context("a control-plane node responds")
     }
 
     /// Removes the node that kubeadm joined, also with kubeadm.

@@ -122,7 +122,7 @@ fn stages(stage: &Stage, file: &str) -> Result<Vec<(String, f64)>> {
 fn tell(rounds: &[Round]) -> Result<()> {
     let load = fs::read_to_string("/proc/loadavg")?;
     println!(
-        "a live single master becomes three, {} rounds; load average {}",
+        "a live single control-plane node becomes three, {} rounds; load average {}",
         rounds.len(),
         load.trim()
     );

@@ -94,7 +94,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     }
     let load = fs::read_to_string("/proc/loadavg")?;
     println!(
-        "three masters and a balancer, medians of {rounds}; load average {}",
+        "three control-plane nodes and a load balancer, medians of {rounds}; load average {}",
         load.trim()
     );
     let exec = median(execs);

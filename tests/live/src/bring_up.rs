@@ -98,7 +98,7 @@ pub fn judge(stage: &mut Stage, file: &str, kubeconfig: &std::path::Path) -> Res
             })
         })
         .count();
-    stage.check_eq("all nodes are Ready, says kubectl", &ready, &4);
+    stage.check_eq("all nodes are Ready (kubectl)", &ready, &4);
     let etcdctl = "ETCDCTL_API=3 etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \
                    --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key";
     let members = stage.on_host(file, "cp-2", &format!("{etcdctl} member list"))?;
@@ -106,7 +106,7 @@ pub fn judge(stage: &mut Stage, file: &str, kubeconfig: &std::path::Path) -> Res
         .lines()
         .filter(|line| line.contains("started") && line.trim_end().ends_with("false"))
         .count();
-    stage.check_eq("etcd has three started voters, says etcdctl", &voters, &3);
+    stage.check_eq("etcd has three started voters (etcdctl)", &voters, &3);
     let endpoints: Value = serde_json::from_str(&stage.kubectl(
         kubeconfig,
         &["get", "endpointslices", "kubernetes", "-o", "json"],
@@ -127,7 +127,7 @@ pub fn judge(stage: &mut Stage, file: &str, kubeconfig: &std::path::Path) -> Res
     );
     let server = stage.on_host(file, "cp-2", "grep server: /etc/kubernetes/kubelet.conf")?;
     stage.check(
-        "kubelets of masters use their local apiserver",
+        "kubelets of control-plane nodes use their local API server",
         server.contains("172.31.61.12:6443"),
     );
     Ok(())
@@ -144,7 +144,7 @@ fn ports(stage: &mut Stage, file: &str) -> Result<()> {
                       && echo $port) & done | sort -n | tr '\\n' ' '; wait";
         let seen = stage.on_host(file, host, script)?;
         stage.check_eq(
-            &format!("{host} may open to a master what the port matrix names"),
+            &format!("{host} reaches the control-plane ports of the port matrix"),
             &seen.as_str(),
             &open,
         );

@@ -37,7 +37,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     let api = Api::of(stage, &file, None)?;
     let ready = api.ready(stage)?.len();
-    stage.check_eq("all nodes are Ready, says kubectl", &ready, &5);
+    stage.check_eq("all nodes are Ready (kubectl)", &ready, &5);
 
     let images = conformance_images::archive(stage, &suite)?;
     for worker in ["w-1", "w-2"] {

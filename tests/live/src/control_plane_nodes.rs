@@ -71,7 +71,10 @@ pub fn broken_off(stage: &mut Stage) -> Result<()> {
     let mut parts = Parts::new();
     let mut kills = 0;
     for (part, wanted) in [
-        ("a master is swapped", &["cp-1", "cp-2", "cp-4"][..]),
+        (
+            "a control-plane node is exchanged",
+            &["cp-1", "cp-2", "cp-4"][..],
+        ),
         (
             "three become five",
             &["cp-1", "cp-2", "cp-4", "cp-5", "cp-6"],
@@ -182,7 +185,7 @@ impl ControlPlaneNodes {
         // Power off a node that is not the etcd leader.
         let leading = leader(&self.hosts, &there)?;
         let dead = *there.iter().find(|one| **one != leading).context("three")?;
-        parts.push(("a dead master is replaced", load.now()));
+        parts.push(("a dead control-plane node is replaced", load.now()));
         self.hosts.power_off(dead)?;
         swap(&mut there, dead, "cp-4");
         self.want(stage, &there)?;
@@ -218,7 +221,10 @@ impl ControlPlaneNodes {
         let file = &self.file;
         let leading = leader(&self.hosts, &there)?;
         let cut = *there.iter().find(|one| **one != leading).context("three")?;
-        parts.push(("a master that is cut off is replaced", load.now()));
+        parts.push((
+            "a control-plane node that is cut off is replaced",
+            load.now(),
+        ));
         self.hosts.cut_off(cut)?;
         stage.tell(SWAP, Happened::CutOff(cut.parse()?));
         swap(&mut there, cut, "cp-4");
@@ -252,7 +258,7 @@ impl ControlPlaneNodes {
         killed::when_learner(stage, &self.hosts, &["apply", "--yes", "-f", &self.file])?;
         let learners = members(&self.hosts, "cp-1")?;
         stage.check_eq(
-            "the killed join has left a learner, says etcdctl",
+            "the killed join has left a learner (etcdctl)",
             &learners.iter().filter(|member| member.learner).count(),
             &1,
         );
@@ -328,24 +334,28 @@ impl ControlPlaneNodes {
             .whole(stage, &self.hosts, control_plane_nodes, &["w-1"])?;
         let all = members(&self.hosts, control_plane_nodes[0])?;
         stage.check_eq(
-            "etcd has no other member, says etcdctl",
+            "etcd has no other member (etcdctl)",
             &all.len(),
             &control_plane_nodes.len(),
         );
         let nodes = self.api.kubectl(stage, &["get", "nodes", "-o", "name"])?;
         stage.check_eq(
-            "there is no other node, says kubectl",
+            "there is no other node (kubectl)",
             &nodes.lines().count(),
             &(control_plane_nodes.len() + 1),
         );
         // On a busy machine one health check of the load balancer may be late. So wait until it reports every node as up.
         let mut backends = BTreeSet::new();
-        stage.wait("the balancer sees every master", SHOWS_MAX, |_| {
-            backends = self.backends().unwrap_or_default();
-            backends.is_superset(&names)
-        });
+        stage.wait(
+            "the load balancer sees every control-plane node",
+            SHOWS_MAX,
+            |_| {
+                backends = self.backends().unwrap_or_default();
+                backends.is_superset(&names)
+            },
+        );
         stage.check_eq(
-            "the balancer sends to every master and to nobody else",
+            "the load balancer has exactly the control-plane nodes as backends",
             &backends,
             &names,
         );

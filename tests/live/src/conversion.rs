@@ -122,7 +122,7 @@ pub fn refused(stage: &mut Stage, file: &str, codes: &[&str]) -> Result<String> 
 pub fn alone(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let voters = voters(hosts, FIRST_NODE)?;
     stage.check_eq(
-        "there is still one member, says etcdctl",
+        "there is still one member (etcdctl)",
         &(members(hosts, FIRST_NODE)?.len(), voters),
         &(1, [FIRST_NODE.to_owned()].into()),
     );

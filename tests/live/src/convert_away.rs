@@ -194,7 +194,7 @@ fn taken_over(
     let before = listings(hosts, &there)?;
     let members_before = members(hosts, FIRST_NODE)?;
     stage.check_eq(
-        "there are three members, says etcdctl",
+        "there are three members (etcdctl)",
         &members_before.len(),
         &CONTROL_PLANE.len(),
     );

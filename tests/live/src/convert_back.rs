@@ -110,7 +110,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         said(&past).contains("cannot-roll-back"),
     );
     stage.check_eq(
-        "nobody left etcd, says etcdctl",
+        "no member has left etcd (etcdctl)",
         &members(hosts, FIRST_NODE)?.len(),
         &CONTROL_PLANE.len(),
     );

@@ -48,7 +48,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     hosts.power_off(CONTROL_PLANE[0])?;
     api.misses(stage, CONTROL_PLANE[0]);
     stage.check(
-        "both workers are Ready without the first master",
+        "both workers are Ready without the first control-plane node",
         WORKERS
             .iter()
             .all(|worker| api.ready(stage).is_ok_and(|ready| ready.contains(*worker))),

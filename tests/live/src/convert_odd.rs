@@ -179,7 +179,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.tell(NAME, Happened::ByHand);
     let left = members(hosts, FIRST_NODE)?;
     stage.check_eq(
-        "`kubeadm reset` of the node that failed to join leaves its member, says etcdctl",
+        "`kubeadm reset` of the node that failed to join leaves its member (etcdctl)",
         &left.iter().filter(|member| member.learner).count(),
         &1,
     );

@@ -122,7 +122,7 @@ fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> R
     if outside.before != CONTROL_PLANE {
         let words = said(&converted);
         stage.check(
-            &format!("{kind}: the masters to which nobody is led yet are named"),
+            &format!("{kind}: it names the control-plane nodes that get no traffic yet"),
             CONTROL_PLANE[1..]
                 .iter()
                 .all(|control_plane_node| words.contains(control_plane_node)),
@@ -146,12 +146,12 @@ fn all_the_way(stage: &mut Stage, foreign: &Foreign, outside: &Outside<'_>) -> R
 
     let new = new_kubeconfig(stage, &old, file)?;
     let load = Load::start_at(&new, Some(outside.answers), "quorate-live-lost")?;
-    let loses = format!("{kind}: the first master loses power");
+    let loses = format!("{kind}: the first control-plane node loses power");
     let lost = [(loses.as_str(), load.now())];
     hosts.power_off(FIRST_NODE)?;
     let began = Instant::now();
     stage.wait(
-        &format!("{kind}: the first master is missed by the others"),
+        &format!("{kind}: the others notice the loss of the first control-plane node"),
         Duration::from_secs(120),
         |stage| {
             api.ready(stage)

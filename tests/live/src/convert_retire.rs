@@ -190,7 +190,7 @@ fn power_comes_back(
     foreign.hosts.power_off(FIRST_NODE)?;
     foreign.hosts.power_on(FIRST_NODE)?;
     stage.wait(
-        "the master serves after a loss of power",
+        "the control-plane node serves after a loss of power",
         Duration::from_secs(120),
         |_| {
             let serves = "curl -sk --max-time 5 https://127.0.0.1:6443/readyz | grep -qx ok";

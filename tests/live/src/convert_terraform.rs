@@ -186,7 +186,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     hosts.power_off(FIRST_NODE)?;
     api.misses(stage, FIRST_NODE);
     stage.check_eq(
-        "the balancer does not take it for healthy",
+        "the load balancer does not report it as healthy",
         &nlb.targets().get(told.instance(FIRST_NODE)?),
         &Some(&"unhealthy"),
     );
@@ -196,8 +196,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
     let parts = [
         ("conversion, at the new address", converts),
-        ("a new master lost power and came back", boots),
-        ("the first master lost", lost),
+        ("a new control-plane node lost power and came back", boots),
+        ("the first control-plane node lost", lost),
     ];
     load.finish(stage, &parts)?;
     stage.check_eq(
@@ -249,7 +249,7 @@ fn registered(stage: &mut Stage, told: &Told, nlb: &Nlb) -> Result<()> {
         .map(|instance| (instance.to_owned(), "healthy"))
         .collect();
     stage.check_eq(
-        "every master is registered and healthy",
+        "every control-plane node is registered and healthy",
         &nlb.targets(),
         &all,
     );

@@ -72,7 +72,7 @@ fn its_owners_balancer(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<Stri
     let words = refused(stage, file)?;
     told(
         stage,
-        "a balancer that leads nowhere is refused",
+        "a load balancer without a backend is refused",
         &words,
         &["endpoint-silent"],
     );
@@ -93,7 +93,7 @@ fn its_owners_balancer(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<Stri
     );
     let balancer = format!("{} to ", hosts.address(LB)?);
     stage.check(
-        "and the balancer is not taken for one of them",
+        "and the load balancer does not count as one of them",
         !words.contains(&balancer),
     );
     back(stage, foreign, file, was)
@@ -109,7 +109,7 @@ fn records_alone(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<String>) -
     let too_early = hosts.address("cp-2")?.to_string();
     told(
         stage,
-        "a record of a master that is not there yet is refused",
+        "a record of a control-plane node that is not there yet is refused",
         &words,
         &["endpoint-records", &too_early],
     );
@@ -176,7 +176,11 @@ fn network_load_balancer(
         file,
     ])?;
     let only_one: BTreeMap<String, &str> = [(instance(FIRST_NODE), "healthy")].into();
-    stage.check_eq("the one master is registered", &nlb.targets(), &only_one);
+    stage.check_eq(
+        "the one control-plane node is registered",
+        &nlb.targets(),
+        &only_one,
+    );
     let new = stage.directory.join("new.conf");
     fs::copy(&old, &new)?;
     let path = new.display().to_string();
@@ -201,7 +205,7 @@ fn network_load_balancer(
         .map(|control_plane_node| (instance(control_plane_node), "healthy"))
         .collect();
     stage.check_eq(
-        "every master is registered and healthy",
+        "every control-plane node is registered and healthy",
         &nlb.targets(),
         &all,
     );
@@ -224,11 +228,11 @@ fn network_load_balancer(
     at_new.finish_unharmed(stage, &part_new)?;
 
     let load = Load::start_at(&new, Some(balancer), "quorate-live-lost")?;
-    let lost = [("the first master lost", load.now())];
+    let lost = [("the first control-plane node lost", load.now())];
     hosts.power_off(FIRST_NODE)?;
     api.misses(stage, FIRST_NODE);
     stage.check_eq(
-        "the balancer does not take it for healthy",
+        "the load balancer does not report it as healthy",
         &nlb.targets().get(&instance(FIRST_NODE)),
         &Some(&"unhealthy"),
     );
@@ -257,7 +261,7 @@ fn network_load_balancer(
 /// Rolls the conversion back, and checks that everything is as before.
 fn back(stage: &mut Stage, foreign: &Foreign, file: &str, was: &BTreeSet<String>) -> Result<()> {
     stage.check_eq(
-        "there is still one member, says etcdctl",
+        "there is still one member (etcdctl)",
         &members(&foreign.hosts, FIRST_NODE)?.len(),
         &1,
     );

@@ -80,7 +80,7 @@ fn one(
         );
     } else {
         stage.check_eq(
-            &format!("{what}: that master"),
+            &format!("{what}: that control-plane node"),
             &shown["node"],
             &target.into(),
         );

@@ -184,7 +184,7 @@ impl Foreign {
         foreign.network(stage, shape)?;
         // Before the workers join, so that both pods run on the control-plane node.
         stage.wait(
-            "cluster DNS runs on the only master",
+            "cluster DNS runs on the only control-plane node",
             Duration::from_secs(120),
             |_| {
                 foreign

@@ -143,7 +143,7 @@ impl Guard {
         );
         let backend = self.backend(control_plane_node)?;
         stage.check(
-            &format!("{control_plane_node}: the balancer sends it nothing (it is {backend})"),
+            &format!("{control_plane_node}: the load balancer sends it nothing (it is {backend})"),
             backend != "up",
         );
         let status = stage.quorate(&["status", "-f", &self.file])?;
@@ -177,7 +177,7 @@ impl Guard {
             "$(readlink /proc/$(pgrep -o ^quorate-)/exe) lb status -o json",
         )?;
         let status: Value =
-            serde_json::from_str(&status).context("the balancer tells its status")?;
+            serde_json::from_str(&status).context("the load balancer reports its status")?;
         let backends = status["backends"].as_array().context("it has backends")?;
         let backend = backends
             .iter()

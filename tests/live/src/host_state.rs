@@ -29,7 +29,7 @@ pub const OF_ITS_TIME: &[Exception] = &[
     Exception {
         on: &[],
         begin: "file /var/lib/quorate/fence.json",
-        why: "counts the operations there were, and a play that was broken off is one more",
+        why: "counts operations, including interrupted plays",
     },
     Exception {
         on: &[],

@@ -94,7 +94,7 @@ fn whole(stage: &mut Stage, file: &str, hosts: &Bare) -> Result<()> {
     let api = Api::of(stage, file, None)?;
     api.whole(stage, hosts, &CONTROL_PLANE, &["w-1"])?;
     stage.check_eq(
-        "etcd has no other member, says etcdctl",
+        "etcd has no other member (etcdctl)",
         &members(hosts, "cp-1")?.len(),
         &CONTROL_PLANE.len(),
     );

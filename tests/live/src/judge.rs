@@ -121,13 +121,13 @@ impl Api {
         };
         let ready = self.ready(stage)?;
         stage.check_eq(
-            "all nodes are Ready, says kubectl",
+            "all nodes are Ready (kubectl)",
             &ready,
             &names(&[control_plane_nodes, workers]),
         );
         let voters = voters(hosts, control_plane_nodes[0])?;
         stage.check_eq(
-            "every master is a started voter, says etcdctl",
+            "every control-plane node is a started voter (etcdctl)",
             &voters,
             &names(&[control_plane_nodes]),
         );
@@ -137,7 +137,7 @@ impl Api {
             .collect::<Result<BTreeSet<_>>>()?;
         let serving = self.serving(stage)?;
         stage.check_eq(
-            "the `kubernetes` service has every master's address",
+            "the `kubernetes` service has every control-plane node's address",
             &serving,
             &addresses,
         );

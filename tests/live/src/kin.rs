@@ -117,7 +117,7 @@ impl Kin {
                 .filter(|image| !there.lines().any(|one| one == *image))
                 .collect();
             stage.check_eq(
-                "every image that kubeadm would use is on the master",
+                "every image that kubeadm would use is on the control-plane node",
                 &missing,
                 &Vec::new(),
             );
@@ -148,7 +148,7 @@ impl Kin {
             )
             .context("there is a command to join with")?;
         stage.check(
-            "kubeadm names the endpoint, not a master",
+            "kubeadm names the endpoint, not a control-plane node",
             printed.contains(&format!("kubeadm join {ENDPOINT}")),
         );
         // These hosts have no default route, from which the kubelet would take its address. So the administrator sets the address.
@@ -214,13 +214,13 @@ impl Kin {
         );
         let four: BTreeSet<String> = ["cp-1", "cp-2", "cp-3", SPARE].map(str::to_owned).into();
         stage.wait(
-            "etcd has a fourth voter, says etcdctl",
+            "etcd has a fourth voter (etcdctl)",
             Duration::from_secs(60),
             |_| voters(&self.hosts, "cp-1").is_ok_and(|seen| seen == four),
         );
         self.ready(
             stage,
-            "the master that kubeadm joined is Ready",
+            "the control-plane node that kubeadm joined is Ready",
             &["w-1", SPARE],
         );
         for name in [

@@ -259,7 +259,7 @@ fn without_the_first(
     balancer: SocketAddr,
 ) -> Result<()> {
     let load = Load::start_at(kubeconfig, Some(balancer), "quorate-live-lost")?;
-    let parts = [("the first master lost", load.now())];
+    let parts = [("the first control-plane node lost", load.now())];
     foreign.hosts.power_off(FIRST_NODE)?;
     let lost = Instant::now();
     let workers: BTreeSet<String> = WORKERS.map(str::to_owned).into();
@@ -277,7 +277,7 @@ fn without_the_first(
         &["-n", "app", "scale", "deployment", "web", "--replicas=3"],
     )?;
     stage.wait(
-        "a Deployment is scaled without the first master",
+        "a Deployment is scaled without the first control-plane node",
         Duration::from_secs(60),
         |stage| {
             let ready = [
@@ -294,7 +294,7 @@ fn without_the_first(
     );
     resolves_names(stage, &foreign.hosts);
     workload.goes_on(stage)?;
-    workload.reader_reads(stage, "without the first master")?;
+    workload.reader_reads(stage, "without the first control-plane node")?;
     load.finish(stage, &parts)
 }
 

@@ -89,7 +89,10 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let mut parts = vec![("who holds the address loses power", load.now())];
     let holder = loses_power(stage, hosts, &api, shared)?;
     workload.goes_on(stage)?;
-    workload.reader_reads(stage, "without the master that held the address")?;
+    workload.reader_reads(
+        stage,
+        "without the control-plane node that held the address",
+    )?;
     parts.push(("it comes back", load.now()));
     comes_back(stage, hosts, file, &holder)?;
     leads(stage, hosts, &holder)?;
@@ -104,7 +107,7 @@ fn loses_power(stage: &mut Stage, hosts: &Bare, api: &Api, shared: SocketAddr) -
     let lost = Instant::now();
     let answers = || TcpStream::connect_timeout(&shared, Duration::from_millis(200)).is_ok();
     stage.wait(
-        "another master answers at the shared address",
+        "another control-plane node responds at the shared address",
         Duration::from_secs(30),
         |_| answers(),
     );
@@ -113,7 +116,7 @@ fn loses_power(stage: &mut Stage, hosts: &Bare, api: &Api, shared: SocketAddr) -
         lost.elapsed().as_millis()
     ));
     stage.wait(
-        "the lost master is missed by the others",
+        "the others notice the loss of the control-plane node",
         Duration::from_secs(120),
         |stage| {
             api.ready(stage)
@@ -175,14 +178,14 @@ fn replaced(stage: &mut Stage, hosts: &Bare, holder: &str) -> Result<()> {
     healthy(stage, file, Duration::from_secs(120))?;
     let wanted: BTreeSet<String> = stay.iter().map(|host| (*host).to_owned()).collect();
     let seen = voters(hosts, stay[0])?;
-    stage.check_eq("the voters are who shall be, says etcdctl", &seen, &wanted);
+    stage.check_eq("etcd has the expected voters (etcdctl)", &seen, &wanted);
     let left = "pgrep -x keepalived || ss -ltn | grep -w 7443 || ip -o address | grep -w PLACE || \
                 nft list tables | grep quorate || ls /etc/quorate/keepalived.conf /etc/quorate/lb.json \
                 /etc/systemd/system/quorate-keepalived.service /etc/systemd/system/quorate-lb.service"
         .replace("PLACE", SHARED);
     let left = hosts.run(holder, &format!("{{ {left}; }} 2>/dev/null || true"))?;
     stage.check_eq(
-        &format!("nothing of the balancer and the address is left on {holder}"),
+        &format!("nothing of the load balancer and the address is left on {holder}"),
         &left.trim(),
         &"",
     );

@@ -67,12 +67,12 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     // The last session ends once the host notices that its channel is closed.
     let runs = "pgrep '^quorate-'";
     stage.wait(
-        "nothing of Quorate runs on a master when nobody is connected",
+        "nothing of Quorate runs on a control-plane node when nobody is connected",
         Duration::from_secs(20),
         |_| !hosts.holds("cp-1", runs),
     );
     stage.check(
-        "and on the balancer's host the balancer does",
+        "the load balancer runs on its host",
         hosts.holds("lb-1", runs),
     );
 
@@ -119,7 +119,7 @@ fn swap(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     let control_plane_nodes = ["cp-1", "cp-3", "cp-4"];
     api.whole(stage, hosts, &control_plane_nodes, &["w-1"])?;
     stage.check_eq(
-        "etcd has no other member, says etcdctl",
+        "etcd has no other member (etcdctl)",
         &members(hosts, "cp-1")?.len(),
         &control_plane_nodes.len(),
     );
@@ -235,11 +235,11 @@ fn one_by_one(stage: &mut Stage, plan: &Value) {
     let place = |what: &str| changes.iter().position(|change| change.contains(what));
     let order = [place("cp-1"), place("cp-2"), place("cp-3")];
     stage.check(
-        &format!("masters join one by one: {changes:?}"),
+        &format!("control-plane nodes join one by one: {changes:?}"),
         order.iter().all(Option::is_some) && order.is_sorted(),
     );
     let together = changes
         .iter()
         .any(|change| change.contains("cp-1") && change.contains("cp-2"));
-    stage.check("no change is about two masters", !together);
+    stage.check("no change affects two control-plane nodes", !together);
 }

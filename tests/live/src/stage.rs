@@ -253,7 +253,7 @@ impl Stage {
             let (followed, all) = (followed.count(), modelled.count());
             if all > 0 {
                 self.check(
-                    &format!("{followed} of {all} runs of {name} go ways of the model"),
+                    &format!("{followed} of {all} runs of {name} match the model, or follow a manual change"),
                     followed == all,
                 );
             }

@@ -256,7 +256,7 @@ impl<'a> Workload<'a> {
     pub fn goes_on(&self, stage: &mut Stage) -> Result<()> {
         let told = self.through()?;
         stage.check_eq(
-            "the kept connection through the Service outlived the first master, too",
+            "the kept connection through the Service outlived the first control-plane node, too",
             &told["keptBroken"],
             &Value::Array(vec![]),
         );
