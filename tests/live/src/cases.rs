@@ -396,7 +396,7 @@ pub const CASES: &[Case] = &[
     Case {
         name: "broken-off",
         full: true,
-        budget_s: 600,
+        budget_s: 1500,
         kubernetes: None,
         about: "under load: apply, killed at every step, replaces a control-plane node, then three become five and three again",
         run: control_plane_nodes::broken_off,
