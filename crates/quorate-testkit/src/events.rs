@@ -151,7 +151,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         ["hairpin", how] => world.hairpin = *how == "on",
         ["dns-on", _] => {
             let ready = world.ready();
-            let first = ready.first().expect("a master that serves").clone();
+            let first = ready.first().expect("a ready control-plane node").clone();
             world.kube_mut(&first).expect("it serves").dns_on = Some(host());
         }
         ["balancer-silent"] => world.users_balancer = false,
@@ -176,7 +176,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         ["edit", _, file, flag] => world.edit_manifest(&host(), file, flag),
         ["add-learner", url] => {
             let ready = world.ready();
-            let first = ready.first().expect("a master that serves");
+            let first = ready.first().expect("a ready control-plane node");
             world.add_learner(first, url).expect("etcd takes it");
         }
         ["remove-member", whom] => {
@@ -193,7 +193,10 @@ fn change(world: &mut World, words: &[&str]) -> bool {
                 let own = world.participant(node);
                 own.is_some_and(|(_, own)| own != member)
             };
-            let by = ready.iter().find(stays).expect("a master that stays");
+            let by = ready
+                .iter()
+                .find(stays)
+                .expect("a control-plane node that stays");
             world.remove_member(by, member).expect("etcd takes it");
         }
         ["unmanaged"] => world.existing_cluster(),
@@ -225,7 +228,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             .clear(),
         ["stores", kind, object] => {
             let ready = world.ready();
-            let first = ready.first().expect("a master that serves").clone();
+            let first = ready.first().expect("a ready control-plane node").clone();
             let address = format!("{}:6443", world.machine(&first).address);
             let stored = Stored {
                 kind: (*kind).to_owned(),
@@ -238,7 +241,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         }
         ["pod-network", object] => {
             let ready = world.ready();
-            let first = ready.first().expect("a master that serves").clone();
+            let first = ready.first().expect("a ready control-plane node").clone();
             let kube = world.kube_mut(&first).expect("it serves");
             kube.foreign.networks = [(*object).to_owned()].into();
         }
@@ -258,14 +261,16 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         }
         ["stores-nothing"] => {
             let ready = world.ready();
-            let first = ready.first().expect("a master that serves").clone();
+            let first = ready.first().expect("a ready control-plane node").clone();
             let kube = world.kube_mut(&first).expect("it serves");
             kube.foreign.stored.clear();
         }
         ["old-peer-url"] => announce(world, "https://127.0.0.1:2380".into()),
         ["new-peer-url"] => {
             let ready = world.ready();
-            let address = world.machine(ready.first().expect("a master")).address;
+            let address = world
+                .machine(ready.first().expect("a control-plane node"))
+                .address;
             announce(world, format!("https://{address}:2380"));
         }
         ["leave-behind", rest @ ..] => leave_behind(world, rest),
@@ -363,7 +368,11 @@ fn set(world: &mut World, host: &NodeName, setting: &str) {
 fn leave_behind(world: &mut World, words: &[&str]) {
     let address = |text: &str| text.parse::<IpAddr>().expect("an address");
     let since = world.now_ms;
-    let first = world.ready().first().expect("a master that serves").clone();
+    let first = world
+        .ready()
+        .first()
+        .expect("a ready control-plane node")
+        .clone();
     if let ["backend", name, at] = words {
         for machine in world.machines.keys().cloned().collect::<Vec<_>>() {
             if let Some(balancer) = &mut world.machine_mut(&machine).disk.balancer {

@@ -64,7 +64,8 @@ fn original(intent: &Intent, approved: &Plan) -> NodeName {
             _ => None,
         });
     let first = || intent.spec.control_plane.keys().next().cloned();
-    of.or_else(first).expect("a cluster has a master")
+    of.or_else(first)
+        .expect("a cluster has a control-plane node")
 }
 
 /// Whether the plan has a step on that host.

@@ -108,7 +108,7 @@ impl World {
     /// If no control-plane node serves.
     pub fn existing_cluster(&mut self) {
         let ready = self.ready();
-        let control_plane_node = ready.first().expect("a master that serves").clone();
+        let control_plane_node = ready.first().expect("a ready control-plane node").clone();
         let server = format!("https://{}:6443", self.machine(&control_plane_node).address);
         self.foreign = true;
         let nodes: Vec<NodeName> = self.machines.keys().cloned().collect();

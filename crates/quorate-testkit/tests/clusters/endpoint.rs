@@ -113,7 +113,7 @@ async fn who_is_believed_about_the_endpoint() {
     let mut seen = before_the_worker().await;
     let first = plan(&cluster().intent(), &seen).plan.stages;
     assert_eq!(first[0].title, "Join the workers");
-    assert_eq!(silent_from(&seen), "", "it leads to the masters");
+    assert_eq!(silent_from(&seen), "", "it reaches the control-plane nodes");
     hears(&mut seen, "w-1", Nobody);
     assert_eq!(silent_from(&seen), "w-1");
     hears(&mut seen, "w-1", Unverified);

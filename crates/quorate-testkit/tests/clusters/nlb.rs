@@ -54,7 +54,7 @@ async fn five_minutes_are_waited_for_and_told() {
         let instance = cluster()
             .spec()
             .instance(&node)
-            .expect("a master's")
+            .expect("a control-plane node's")
             .to_owned();
         let begins = format!(
             "target {node} ({instance}): expected healthy, seen initial (Elb.RegistrationInProgress), for "

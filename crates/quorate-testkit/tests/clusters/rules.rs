@@ -204,7 +204,7 @@ fn a_dead_learner_is_promoted_and_takes_the_quorum_with_it() {
     let asked = |peer_observations: Observation| Request {
         fence: Fence(1),
         ensure: HostState::Voter(state::Voter {
-            joining_node: intent.spec.peer(&cp(2)).expect("a master"),
+            joining_node: intent.spec.peer(&cp(2)).expect("a control-plane node"),
         }),
         change: Some(quorate_plan::Change::AddVoter { node: cp(2) }),
         sealed: Vec::new(),

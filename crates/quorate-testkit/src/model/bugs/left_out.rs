@@ -11,14 +11,14 @@ use crate::fixture::node;
 pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "forgets-to-drain",
-        does: "ends an apiserver while the balancer still sends to it",
+        does: "stops an API server while the load balancer still uses it",
         decisions: || planner(|intent, seen| edited(intent, seen, |plan| drop_steps(plan, drains))),
         procedure: procedure::replace_healthy,
         bounds: undisturbed,
     },
     Bug {
         name: "reboots-with-clients",
-        does: "reboots a node while the balancer still sends to it",
+        does: "reboots a node while the load balancer still uses it",
         decisions: || planner(|intent, seen| edited(intent, seen, |plan| drop_steps(plan, drains))),
         procedure: procedure::reboot,
         bounds: undisturbed,
@@ -51,7 +51,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "stops-at-two",
-        does: "is content with the second of three masters",
+        does: "stops after the second of three control-plane nodes",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -75,7 +75,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "forgets-the-guard",
-        does: "leaves a joining node without the guard against an emptied data directory",
+        does: "leaves a joining node without the empty-data guard",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -93,7 +93,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "forgets-the-node",
-        does: "leaves the Node object of a removed master in the cluster",
+        does: "leaves the Node object of a removed control-plane node in the cluster",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -134,7 +134,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "swallows-refusals",
-        does: "takes a refusal for having nothing to do",
+        does: "reports a refusal as an empty plan",
         decisions: || {
             planner(|intent, seen| {
                 let mut planning = plan(intent, seen);
@@ -147,7 +147,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "does-not-wait",
-        does: "takes waiting for a verdict for having nothing to do",
+        does: "reports a wait as an empty plan",
         decisions: || {
             planner(|intent, seen| {
                 let mut planning = plan(intent, seen);
@@ -160,7 +160,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "hands-nothing-over",
-        does: "does not hand the certificate authorities to a joining node",
+        does: "does not copy the CAs to a joining node",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -190,7 +190,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "skips-the-kubelet",
-        does: "adds a learner whose kubelet nobody starts",
+        does: "adds a learner and never starts its kubelet",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -203,7 +203,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "skips-registering",
-        does: "leaves a joining node without the label of a control plane",
+        does: "leaves a joining node without the control-plane label",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {

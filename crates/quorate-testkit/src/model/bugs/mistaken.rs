@@ -23,7 +23,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "permits-at-even-counts",
-        does: "continues to remove when the number of the file is reached, down to two",
+        does: "removes more members than the cluster file asks for, down to two",
         decisions: || Decisions {
             plan: |intent, seen| plan(&with_one_control_plane_node_less(intent), seen),
             // Its guards accept the removal if any node is named as the next one to join.
@@ -41,7 +41,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "resets-the-wrong-host",
-        does: "resets a master that stays, past a gate that does not ask",
+        does: "resets a control-plane node that stays, with the guard disabled",
         decisions: || Decisions {
             plan: |intent, seen| edited(intent, seen, |plan| reset_another(intent, plan)),
             gate: |request, fencing, seen| {
@@ -59,7 +59,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "ends-the-wrong-control-plane",
-        does: "ends the control plane of a master that stays",
+        does: "stops the control plane of a node that stays",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -79,14 +79,14 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "drains-everything",
-        does: "takes every master out of the balancer, not only the one that leaves",
+        does: "takes every control-plane node out of the load balancer, not only the one that leaves",
         decisions: || planner(|intent, seen| edited(intent, seen, |plan| drain_all(intent, plan))),
         procedure: procedure::replace_healthy,
         bounds: undisturbed,
     },
     Bug {
         name: "repairs-the-living",
-        does: "takes a master that lives for one that was left behind",
+        does: "treats a live control-plane node as a leftover",
         decisions: || {
             planner(|intent, seen| edited(intent, seen, |plan| remove_the_living(plan, seen)))
         },

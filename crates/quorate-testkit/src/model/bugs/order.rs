@@ -11,7 +11,7 @@ use crate::fixture::node;
 pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "removes-first",
-        does: "removes a healthy master before its replacement has joined, as if it were dead",
+        does: "removes a healthy control-plane node before its replacement has joined, as if it were dead",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -56,7 +56,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "drains-too-late",
-        does: "ends an apiserver first and drains it afterwards",
+        does: "stops an API server first and drains it afterwards",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -101,7 +101,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "traffic-too-early",
-        does: "adds a backend to the balancer before its etcd was started",
+        does: "adds a backend to the load balancer before its etcd was started",
         decisions: || {
             planner(|intent, seen| {
                 edited(intent, seen, |plan| {
@@ -135,7 +135,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "resets-before-removal",
-        does: "resets a host while its member still votes, past a gate that does not ask",
+        does: "resets a host while its member still votes, with the guard disabled",
         decisions: || Decisions {
             plan: |intent, seen| edited(intent, seen, |plan| move_stage(plan, resets, removes)),
             gate: |request, fencing, seen| {

@@ -33,7 +33,7 @@ macro_rules! seeing {
 pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "one-look-is-death",
-        does: "takes a host that it does not reach for dead, whatever its peers say",
+        does: "treats an unreachable host as dead, whatever its peers report",
         decisions: || seeing!(silence_is_death),
         procedure: procedure::replace_healthy,
         bounds: || with(Fault::Hide),
@@ -54,7 +54,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "counts-learners",
-        does: "takes learners for voters",
+        does: "counts learners as voters",
         decisions: || seeing!(learners_vote),
         procedure: procedure::one_to_three,
         bounds: undisturbed,
@@ -68,7 +68,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "two-learners-at-once",
-        does: "adds the second learner before the first one was promoted, past guards that do not see learners of others",
+        does: "adds the second learner before the first one was promoted, with guards that ignore other learners",
         decisions: || Decisions {
             plan: two_learners,
             permit: |seen, change, intent| {
@@ -90,7 +90,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "founds-beside",
-        does: "founds a new cluster on a host that should have joined the one that runs",
+        does: "bootstraps a new cluster on a host that should have joined the running one",
         decisions: || Decisions {
             plan: |intent, seen| edited(intent, seen, bootstrap_beside),
             permit: |_, _, _| Ok(()),
@@ -109,7 +109,7 @@ pub(super) const BUGS: &[Bug] = &[
     },
     Bug {
         name: "acts-outranked",
-        does: "lets an operator act whose token was outranked",
+        does: "lets an operator act with a stale fencing token",
         decisions: || Decisions {
             gate: |request, fencing, seen| {
                 let mut fencing = fencing.clone();
