@@ -26,10 +26,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let installed = finish(&mut install)?;
     ensure!(installed.status.success(), "{}", said(&installed));
     stage.quorate = stage.directory.join("installed/bin/quorate");
-    stage.check(
-        "the installed program is static",
-        packages::is_static(stage, &stage.quorate)?,
-    );
+    packages::check_program(stage)?;
 
     let file = stage.cluster("demo.yaml").display().to_string();
     let output = said(&stage.succeed(&["quickstart"])?);

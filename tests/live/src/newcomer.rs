@@ -124,7 +124,7 @@ fn install(stage: &mut Stage) -> Result<()> {
     stage.quorate = stage.directory.join("installed/usr/bin/quorate");
     let home = stage.directory.join("home");
     stage.set("HOME", home.as_os_str());
-    Ok(())
+    packages::check_program(stage)
 }
 
 /// Runs `quorate init`, and edits what differs at this site: addresses, the SSH key, no DNS, and mirrors instead of the internet.

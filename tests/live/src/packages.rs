@@ -42,6 +42,21 @@ pub fn shell(stage: &Stage, script: &str, path: &Path) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
+/// Checks the installed program for what a change of the build can lose without an error. Every host receives a copy of it.
+pub fn check_program(stage: &mut Stage) -> Result<()> {
+    let program = stage.quorate.clone();
+    stage.check(
+        "the installed program is static",
+        is_static(stage, &program)?,
+    );
+    let sections = shell(stage, "readelf --wide --section-headers \"$0\"", &program)?;
+    stage.check(
+        "it has no symbol table",
+        sections.contains(".text") && !sections.contains(".symtab"),
+    );
+    Ok(())
+}
+
 /// Whether a program needs neither a dynamic loader nor a shared library.
 pub fn is_static(stage: &Stage, program: &Path) -> Result<bool> {
     let headers = shell(stage, "readelf --program-headers --dynamic \"$0\"", program)?;
