@@ -7,6 +7,7 @@
 
 pub mod fault;
 pub mod history;
+mod leaders;
 pub mod power_loss;
 pub mod probe;
 pub mod report;

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use quorate_exec::{Environment, Hosts, Infra, observe};
-use quorate_kube::{KubeError, Kubeconfig};
+use quorate_kube::{Client, KubeError, Kubeconfig};
 use quorate_plan::{
     Intent, NodeName, Observation,
     assessment::{Assessment, Health, assess},
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::{
     fault::{Fault, FaultError, Faults},
     history::{self, Outcome},
+    leaders::{self, Leader},
     probe::{PERIOD, Probe, Seen},
     report::Report,
 };
@@ -52,6 +53,9 @@ const WHOLE_MAX: Duration = Duration::from_secs(240);
 /// Maximum time until all streams succeed again after the fault. After that, the test continues without them.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
+/// Time between two checks of whether the cluster has recovered.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Why a test did not run.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
@@ -88,6 +92,14 @@ pub enum DrillError {
         /// Why it failed.
         #[source]
         source: KubeError,
+    },
+    /// A component that led before a freeze neither leads nor has restarted.
+    #[error("{component} on {node} neither renewed its Lease nor restarted within {} s", WHOLE_MAX.as_secs())]
+    StaleLeader {
+        /// The scheduler or the controller manager.
+        component: &'static str,
+        /// The host that was frozen.
+        node: NodeName,
     },
     /// The cluster did not become healthy again.
     #[error("the cluster was not healthy again within {} s: {}", WHOLE_MAX.as_secs(), problems(.assessment))]
@@ -126,6 +138,13 @@ pub async fn run<H: Hosts, I: Infra>(
     let seen = observe(world, intent).await;
     ready(drill, intent, &seen)?;
     let (node, led_etcd) = target(drill, intent, &seen)?;
+    let client = Client::new(kubeconfig, address).map_err(unreadable_leases)?;
+    let leaders = match drill.fault {
+        Fault::Freeze => leaders::on(&client, &node)
+            .await
+            .map_err(unreadable_leases)?,
+        Fault::PowerLoss => Vec::new(),
+    };
     tell(format!(
         "probing through the endpoint for {} s",
         drill.before.as_secs()
@@ -164,7 +183,10 @@ pub async fn run<H: Hosts, I: Infra>(
     };
 
     let back = Instant::now();
-    let whole = whole_again(intent, world, tell).await;
+    let whole = match wait_for_leaders(&client, leaders, back, tell).await {
+        Ok(()) => whole_again(intent, world, tell).await,
+        failed => failed,
+    };
     let whole_after = back.elapsed();
     // The return of the host may also interrupt clients, which shows a little later.
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -291,6 +313,34 @@ async fn away(
     Ok(recovered)
 }
 
+fn unreadable_leases(source: KubeError) -> DrillError {
+    let what = "read which scheduler and controller manager lead";
+    DrillError::Api { what, source }
+}
+
+async fn wait_for_leaders(
+    client: &Client,
+    leaders: Vec<Leader>,
+    thawed: Instant,
+    tell: &mut dyn FnMut(String),
+) -> Result<(), DrillError> {
+    for mut leader in leaders {
+        let (component, node) = (leader.component, leader.node.clone());
+        tell(format!(
+            "waiting: {node}: {component} has to renew its Lease or restart"
+        ));
+        loop {
+            match leader.has_recovered(client).await {
+                Ok(true) => break,
+                _ if thawed.elapsed() < WHOLE_MAX => tokio::time::sleep(POLL_INTERVAL).await,
+                Ok(false) => return Err(DrillError::StaleLeader { component, node }),
+                Err(error) => return Err(unreadable_leases(error)),
+            }
+        }
+    }
+    Ok(())
+}
+
 async fn whole_again<H: Hosts, I: Infra>(
     intent: &Intent,
     world: &Environment<H, I>,
@@ -314,7 +364,7 @@ async fn whole_again<H: Hosts, I: Infra>(
             tell(format!("waiting: {left}"));
             told = left;
         }
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -114,8 +114,12 @@ impl Report {
             self.recovered_ms
         ));
         line(format!(
-            "healthy again {:.1} s after the host was powered on; longest gap then {} ms, {} requests failed",
+            "healthy again {:.1} s after the host was {}; longest gap then {} ms, {} requests failed",
             self.whole_ms as f64 / 1000.0,
+            match self.fault {
+                Fault::PowerLoss => "powered on",
+                Fault::Freeze => "thawed",
+            },
             self.return_gaps_ms.iter().max().unwrap_or(&0),
             self.return_failed
         ));

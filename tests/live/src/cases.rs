@@ -556,7 +556,7 @@ pub const CASES: &[Case] = &[
     Case {
         name: "drills",
         full: true,
-        budget_s: 540,
+        budget_s: 660,
         kubernetes: None,
         about: "every drill: leader, follower, a node by name, power and freeze; reports as JSON; refused drills",
         run: drills::run,

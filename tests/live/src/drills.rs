@@ -36,12 +36,47 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     let hosts = Bare::open(NAME)?;
     let api = Api::of(stage, &file, None)?;
+    // The Lease outlasts the first freeze, and expires during the second.
+    for away_s in ["1", "25"] {
+        freeze_scheduler(stage, &api, &file, away_s)?;
+    }
     for (round, drill) in (1..).zip(DRILLS) {
         one(stage, &file, round, drill)?;
         api.whole(stage, &hosts, &CONTROL_PLANE, &[])?;
     }
     refused(stage, &file, &hosts)?;
     api.whole(stage, &hosts, &CONTROL_PLANE, &[])
+}
+
+/// Freezes the host of the leading scheduler. A scheduler that lost its Lease exits seconds after the thaw, and the drill has to wait for that.
+fn freeze_scheduler(stage: &mut Stage, api: &Api, file: &str, away_s: &str) -> Result<()> {
+    let field = |stage: &Stage, object: &str, path: &str| {
+        api.kubectl(
+            stage,
+            &[
+                "-n",
+                "kube-system",
+                "get",
+                object,
+                &format!("-ojsonpath={{{path}}}"),
+            ],
+        )
+    };
+    let holder = |stage: &Stage| field(stage, "lease/kube-scheduler", ".spec.holderIdentity");
+    let identity = holder(stage)?;
+    let (node, _) = identity.split_once('_').context("no scheduler leads")?;
+    let pod = format!("pod/kube-scheduler-{node}");
+    let restarts = |stage: &Stage| field(stage, &pod, ".status.containerStatuses[0].restartCount");
+    let before = restarts(stage)?;
+    stage.succeed(&[
+        "drill", "run", "freeze", "--target", node, "--away", away_s, "-f", file,
+    ])?;
+    let (restarted, leads) = (restarts(stage)? != before, holder(stage)? == identity);
+    stage.check(
+        &format!("after a freeze of {away_s} s, the scheduler either leads ({leads}) or has restarted ({restarted})"),
+        leads != restarted,
+    );
+    Ok(())
 }
 
 fn one(

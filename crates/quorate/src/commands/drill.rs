@@ -151,7 +151,7 @@ fn failed(error: DrillError) -> Failure {
         DrillError::NoTarget { .. } => Exit::Usage,
         DrillError::Fault(_) => Exit::StepFailed,
         DrillError::Api { .. } => Exit::Unknown,
-        DrillError::NotWhole { .. } => Exit::InvariantBroken,
+        DrillError::NotWhole { .. } | DrillError::StaleLeader { .. } => Exit::InvariantBroken,
     };
     Failure::from_error(exit, &error)
 }
