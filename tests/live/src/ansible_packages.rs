@@ -46,6 +46,9 @@ const UNPACKING: &str = "pgrep -f 'dpkg.*[-]-unpack'";
 /// Holds when no process that a play started is still running.
 const IDLE: &str = "! pgrep -f 'quorate.* node [r]un' && ! pgrep -x apt-get && ! pgrep -x dpkg";
 
+/// Debian 12's containerd ignores pins. Without this, kubelets delete the pause image once the disk that all hosts share is 85 % full.
+const KEEP_IMAGES: &str = "sed -i 's/$/ --image-gc-high-threshold=100/' /etc/default/kubelet";
+
 /// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, SUBNET, &HOSTS)?;
@@ -96,10 +99,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     again.by_apply(stage, &by_plays)
 }
 
-/// Configures the distribution's repository on every node.
+/// Configures the distribution's repository on every node, and the kubelet for its containerd.
 fn distribution(hosts: &Bare, repositories: &Repositories) -> Result<()> {
     for host in NODES {
         hosts.run(host, &repositories.distribution())?;
+        hosts.run(host, KEEP_IMAGES)?;
     }
     Ok(())
 }
