@@ -67,7 +67,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     // The last session ends once the host notices that its channel is closed.
     let runs = "pgrep '^quorate-'";
     stage.wait(
-        "nothing of Quorate runs on a control-plane node when nobody is connected",
+        "no Quorate process runs on a control-plane node without an SSH session",
         Duration::from_secs(20),
         |_| !hosts.holds("cp-1", runs),
     );
