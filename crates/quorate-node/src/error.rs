@@ -98,6 +98,20 @@ impl ActionError {
         move |source| Self::Kube { doing, source }
     }
 
+    pub(crate) fn no_marker() -> Self {
+        Self::new(
+            "this host has no ownership marker",
+            "run `quorate apply`: it prepares hosts first",
+        )
+    }
+
+    pub(crate) fn no_api_server() -> Self {
+        Self::new(
+            "this host runs no API server: it has no kube-apiserver.yaml with an --advertise-address",
+            "run `quorate status` to see the control-plane nodes",
+        )
+    }
+
     /// `problem` is a sentence about what is wrong, and `next` tells the operator what to do.
     pub(crate) fn new(problem: impl AsRef<str>, next: impl Into<String>) -> Self {
         Self::Unexpected {

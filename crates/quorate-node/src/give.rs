@@ -75,12 +75,7 @@ fn needed(paths: &Paths, name: &str) -> Result<Vec<u8>, FileError> {
 async fn join_token(paths: &Paths) -> Result<JoinToken, ActionError> {
     let ca_hash = facts::public_key_hash(&paths.pki("ca.crt"), &needed(paths, "ca.crt")?)?;
     let manifests = facts::manifests(paths)?;
-    let address = clients::apiserver_address(&manifests).ok_or_else(|| {
-        ActionError::new(
-            "this host runs no API server: it has no kube-apiserver.yaml with an --advertise-address",
-            "run `quorate status` to see the control-plane nodes",
-        )
-    })?;
+    let address = clients::apiserver_address(&manifests).ok_or_else(ActionError::no_api_server)?;
     let client = clients::api(paths, "admin.conf", address)?;
     let token = Token::generate()?;
     token

@@ -271,7 +271,7 @@ impl Session {
             (Some(name), _) => name.clone(),
             // A reset ends by removing the marker. That of a killed run may have done so since the operator observed this host.
             (None, HostState::Reset(reset)) => reset.node.name.clone(),
-            (None, _) => return Err(no_marker()),
+            (None, _) => return Err(ActionError::no_marker()),
         };
         // The endpoint and DNS do not decide whether an end state is satisfied, and both may take long to fail. Only a conversion needs the endpoint.
         let conversion = claim.intent.conversion_look();
@@ -303,7 +303,7 @@ impl Session {
                 });
             }
             // A host without a marker may confirm an end state, but is never changed.
-            _ if own_name.is_none() => return Err(no_marker()),
+            _ if own_name.is_none() => return Err(ActionError::no_marker()),
             Ok(some) => some,
             Err(missing) => vec![Difference(missing.to_string())],
         };
@@ -338,13 +338,6 @@ impl Session {
         }
         Ok(facts::mark(&self.paths)?.map(|mark| mark.node))
     }
-}
-
-fn no_marker() -> ActionError {
-    ActionError::new(
-        "this host has no ownership marker",
-        "run `quorate apply`: it prepares hosts first",
-    )
 }
 
 /// The block device in the request, or the one in the cluster file for etcd on this host.

@@ -47,12 +47,7 @@ async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(),
         cluster: mark.cluster,
         node: mark.node,
     });
-    let own = own.ok_or_else(|| {
-        ActionError::new(
-            "this host has no ownership marker",
-            "run `quorate apply`: it prepares hosts first",
-        )
-    })?;
+    let own = own.ok_or_else(ActionError::no_marker)?;
     let path = work.paths.at(&volume.device);
     match &volume.content {
         VolumeContent::InPlace { own: None } => return Ok(()),

@@ -241,12 +241,7 @@ fn apiserver(node: &Peer) -> SocketAddr {
 /// A client for this host's API server, with administrator rights.
 fn own_api(work: &Work<'_>) -> Result<Client, ActionError> {
     let manifests = work.seen.host(work.node)?.manifests.get()?;
-    let address = clients::apiserver_address(manifests).ok_or_else(|| {
-        ActionError::new(
-            "this host runs no API server: it has no kube-apiserver.yaml with an --advertise-address",
-            "run `quorate status` to see the control-plane nodes",
-        )
-    })?;
+    let address = clients::apiserver_address(manifests).ok_or_else(ActionError::no_api_server)?;
     clients::api(work.paths, "admin.conf", address)
 }
 
