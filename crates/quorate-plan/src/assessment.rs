@@ -22,6 +22,7 @@ use crate::{
     Intent, MemberId, NodeName, Observation,
     observation::{ApiView, HostFacts, Target},
     quorum::{Quorum, needed},
+    sandbox_image,
     seen::{Missing, Why},
     spec::{BalancerSpec, Cni},
     state::ADOPTED,
@@ -240,6 +241,10 @@ impl Judge<'_> {
                 }
             };
             self.unknown.extend(unreadable(node, facts));
+            if sandbox_image::is_lost(self.intent, facts) {
+                let what = "the sandbox image `pause` is missing or not pinned, and no pod starts without it: `quorate apply` restores it";
+                self.problem(node, what.into());
+            }
             for (file, fault) in facts.manifest_faults.get().into_iter().flatten() {
                 self.problem(
                     node,

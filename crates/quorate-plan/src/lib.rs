@@ -47,6 +47,7 @@ pub mod refusal;
 pub mod refusal_code;
 pub mod restore;
 pub mod s3_url;
+mod sandbox_image;
 pub mod schedule;
 pub mod secrets;
 pub mod seen;

@@ -29,6 +29,7 @@
 //! | `flush-rules HOST` | the rule for the old address is no longer loaded there |
 //! | `pod-network NAMESPACE/NAME` | that DaemonSet is the existing cluster's pod network |
 //! | `new-daemonset IMAGE`, `import-image HOST IMAGE` | new control-plane nodes need an image that no node has pulled, or an operator imports it there |
+//! | `delete-image HOST NAME` | the images with that name, such as `pause`, are pruned |
 //! | `registry HOST off`, `registry HOST on` | that host cannot reach any registry, or can again |
 //! | `stores KIND NAMESPACE/NAME`, `stores-nothing` | an object in the cluster contains the control-plane node's old address, or none does any more |
 //! | `old-peer-url`, `new-peer-url` | the only member announces 127.0.0.1 as its peer URL, or the correct address |
@@ -255,6 +256,10 @@ fn change(world: &mut World, words: &[&str]) -> bool {
         ["import-image", _, image] => {
             let disk = &mut world.machine_mut(&host()).disk;
             disk.images.insert((*image).to_owned());
+        }
+        ["delete-image", _, name] => {
+            let images = &mut world.machine_mut(&host()).disk.images;
+            images.retain(|image| quorate_plan::image::Image::of(image).name != *name);
         }
         ["registry", _, state @ ("on" | "off")] => {
             world.machine_mut(&host()).disk.foreign.no_registry = *state == "off";

@@ -28,6 +28,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let load = Load::start(&kubeconfig)?;
     let mut parts = vec![("defragmentation", load.now())];
     stage.succeed(&["etcd", "defrag", "--yes", "-f", &file])?;
+    lose_sandbox_image(stage, &file)?;
     parts.push(("reboot of all nodes", load.now()));
     let all = stage.succeed(&["reboot", "--all", "--yes", "-f", &file])?;
     load.finish(stage, &parts)?;
@@ -67,6 +68,24 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.check(
         "the worker was reset, and its Node is gone",
         removed.contains("ok w-1: host is reset") && !nodes.contains("w-1"),
+    );
+    Ok(())
+}
+
+/// Deletes the image without which a node starts no pod after its reboot.
+fn lose_sandbox_image(stage: &mut Stage, file: &str) -> Result<()> {
+    // containerd also knows it by its ID.
+    let prune = r#"set -e; digest=$(ctr -n k8s.io images ls | awk '$1 ~ "/pause:" { print $3 }')
+        ctr -n k8s.io images rm --sync $(ctr -n k8s.io images ls -q "target.digest==$digest")"#;
+    let nodes = ["cp-2", "w-1"];
+    for node in nodes {
+        stage.on_host(file, node, prune)?;
+    }
+    let status = stage.quorate(&["status", "-f", file])?;
+    let is_reported = |node: &&str| said(&status).contains(&format!("{node}: the sandbox image"));
+    stage.check(
+        "status names the nodes that lost their sandbox image",
+        status.status.code() == Some(10) && NODES.into_iter().filter(is_reported).eq(nodes),
     );
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode};
 use crate::{
     NodeName, Refusal, Spec,
     change::Change,
-    guard,
+    guard, sandbox_image,
     state::{self, HostState, Status},
     step::{Reason, Step},
 };
@@ -67,6 +67,7 @@ impl Roll<'_> {
             node: first.clone(),
         });
         let (mut drains, mut steps, mut returns) = (Vec::new(), Vec::new(), Vec::new());
+        let mut imports = Vec::new();
         for Visit {
             node,
             states,
@@ -93,6 +94,9 @@ impl Roll<'_> {
             if self.drains_pods && !(open.is_empty() && self.is_reached(&returned)) {
                 returns.push(returned);
             }
+            if !open.is_empty() {
+                imports.extend(self.import(node).filter(|step| !draft.plans(step)));
+            }
             steps.extend(open);
         }
         // A node that may not be interrupted keeps its pods and clients.
@@ -103,6 +107,11 @@ impl Roll<'_> {
         {
             guard::foresee(seen, change, &self.convergence.intent.accepted)?;
         }
+        draft.add(
+            &format!("{title}: restore the sandbox image"),
+            None,
+            imports,
+        );
         let whose = if visits.len() == 1 { "its" } else { "their" };
         draft.stage(
             seen,
@@ -116,6 +125,13 @@ impl Roll<'_> {
         }
         draft.add(&format!("{title}: let pods return"), None, returns);
         Ok(())
+    }
+
+    /// The step that restores a lost sandbox image, without which the node would not come back.
+    fn import(&self, node: &NodeName) -> Option<Step> {
+        let facts = self.convergence.seen.host(node).ok()?;
+        let images = sandbox_image::restored(self.convergence.intent, facts)?;
+        Some(Step::on_host(node, images.into(), Reason::Prerequisite))
     }
 
     pub(super) fn is_reached(&self, step: &Step) -> bool {

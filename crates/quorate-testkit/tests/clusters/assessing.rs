@@ -306,6 +306,34 @@ fn a_kubelet_that_swap_keeps_from_starting() {
 }
 
 #[test]
+fn a_lost_sandbox_image_is_found_with_any_bundle_or_none() {
+    let same = cluster().intent();
+    let healthy = grown(&same).observe(&same);
+    let (mut newer, mut none) = (same.clone(), same.clone());
+    newer.bundle.id = "f".repeat(64);
+    let images = &mut newer.bundle.images;
+    images.insert("pause".into(), "quorate.local/pause:9".into());
+    none.bundle.id.clear();
+    none.bundle.images.clear();
+    let reported = |intent: &Intent, images: &[&str]| {
+        let mut seen = healthy.clone();
+        let Some(Seen::Known { value: facts, .. }) = seen.hosts.get_mut(&node("w-1")) else {
+            panic!("w-1 responds");
+        };
+        facts.images = Seen::now(images.iter().map(|&image| image.to_owned()).collect());
+        let problems = assess(intent, &seen).problems.into_iter();
+        problems.map(|problem| problem.on).collect::<Vec<_>>()
+    };
+    let own = &same.bundle.images;
+    for intent in [&same, &newer, &none] {
+        assert!(reported(intent, &[&own["pause"]]).is_empty());
+        assert_eq!(reported(intent, &[&own["kube-proxy"]]), ["w-1"]);
+    }
+    // An upgrade leaves the previous version pinned.
+    assert_eq!(reported(&same, &["quorate.local/pause:1"]), ["w-1"]);
+}
+
+#[test]
 fn a_fact_that_a_host_cannot_read_is_not_healthy() {
     fn failed<T>() -> Seen<T> {
         Seen::Unknown(Missing::no_answer("a file", "it is damaged"))
