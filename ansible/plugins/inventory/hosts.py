@@ -82,7 +82,7 @@ Hosts = dict[str, tuple[str, dict[str, Any]]]
 def of_cluster_file(answer: dict[str, Any]) -> Hosts:
     """Hosts by name with role and variables, from what `quorate hosts -o json` prints."""
     if answer.get("apiVersion") != "quorate/v1" or answer.get("kind") != "Hosts":
-        raise AnsibleParserError("expected quorate/v1 Hosts, seen %s %s" % (answer.get("apiVersion"), answer.get("kind")))
+        raise AnsibleParserError("expected quorate/v1 Hosts, found %s %s" % (answer.get("apiVersion"), answer.get("kind")))
     hosts = {}
     for name, host in answer["hosts"].items():
         variables = {
@@ -109,7 +109,7 @@ def of_terraform(outputs: dict[str, Any], user: str) -> Hosts:
         raise AnsibleParserError("there is no output `quorate_cluster`: the root module must export it from Quorate's module")
     cluster = outputs["quorate_cluster"]["value"]
     if cluster.get("version") != VERSION:
-        raise AnsibleParserError("expected version %d of quorate_cluster, seen %r" % (VERSION, cluster.get("version")))
+        raise AnsibleParserError("expected version %d of quorate_cluster, found %r" % (VERSION, cluster.get("version")))
     hosts = {}
     for role, machines in (("master", cluster["masters"]), ("worker", cluster["workers"])):
         for machine in machines:

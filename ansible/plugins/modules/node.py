@@ -52,7 +52,7 @@ differences:
   returned: success
   type: list
   elements: str
-  sample: ["net.ipv4.ip_forward: expected 1, seen 0"]
+  sample: ["net.ipv4.ip_forward: expected 1, found 0"]
 again:
   description: Why the step must be retried, such as a member that is not yet healthy, or an election. Nothing changed. Request the next steps again.
   returned: when the host lacks observations, or is busy
@@ -111,7 +111,7 @@ def understood(answer: object, what: str, said: str) -> "tuple[dict[str, Any], b
         return {"msg": text, "refusal": value}, True
     if kind == "failed":
         return {"msg": "%s: %s" % (what, value["error"])}, True
-    return {"msg": "%s: expected an outcome, seen `%s`" % (what, kind)}, True
+    return {"msg": "%s: expected an outcome, found `%s`" % (what, kind)}, True
 
 
 def main() -> None:
@@ -131,7 +131,7 @@ def main() -> None:
         module.fail_json(msg="%s: there is no request for this host; `quorate step next LOCK_FILE` prints it" % what)
     digest = module.params["binary"]
     if len(digest) != 64 or not DIGITS.issuperset(digest):
-        module.fail_json(msg="expected a binary's SHA-256, seen %.100r" % digest)
+        module.fail_json(msg="expected a binary's SHA-256, found %.100r" % digest)
     binary = os.path.join(BINARIES, "quorate-%s" % digest)
     if not os.access(binary, os.X_OK):
         module.fail_json(

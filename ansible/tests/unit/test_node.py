@@ -6,7 +6,7 @@ import yaml
 
 
 def test_an_outcome_tells_the_truth_about_changes(node):
-    changed = ["net.ipv4.ip_forward: expected 1, seen 0"]
+    changed = ["net.ipv4.ip_forward: expected 1, found 0"]
     result, fails = node.understood({"outcome": {"changed": changed, "report": {}}}, "it", "")
     assert not fails
     assert result == {"changed": True, "differences": changed, "diff": {"prepared": changed[0] + "\n"}}
@@ -36,7 +36,7 @@ def test_what_may_pass_is_asked_for_again(node):
 
 
 def test_what_is_no_answer_fails(node):
-    for answer in (None, [], "x", {}, {"outcome": 1, "busy": 2}, {"claimed": {}}, {"failed": {"error": "expected a, seen b"}}):
+    for answer in (None, [], "x", {}, {"outcome": 1, "busy": 2}, {"claimed": {}}, {"failed": {"error": "expected a, found b"}}):
         result, fails = node.understood(answer, "it", "")
         assert fails and result["msg"].startswith("it: "), answer
 

@@ -101,7 +101,7 @@ def step(host, role, what, answer):
         "role": role,
         "what": what,
         "because": "later steps need it",
-        "differences": ["%s: expected yes, seen no" % what],
+        "differences": ["%s: expected yes, found no" % what],
         "binary": BINARY,
         "carried": {"ticket": "%s %s" % (host, what), "request": answer},
     }
@@ -109,7 +109,7 @@ def step(host, role, what, answer):
 
 def target(what):
     """A step for the cloud provider."""
-    return {"stage": "Stage", "what": what, "because": "later steps need it", "differences": ["%s: expected healthy, seen none" % what]}
+    return {"stage": "Stage", "what": what, "because": "later steps need it", "differences": ["%s: expected healthy, found none" % what]}
 
 
 def did(*changed):
@@ -175,11 +175,11 @@ def play(tmp_path):
 def test_rounds_are_handed_over_one_after_another(play):
     made = play(
         [
-            {host: [step(host, "prepare", "marked", did("mark: expected demo, seen nothing"))] for host in ("cp-1", "cp-2", "lb-1")},
-            {"cp-1": [step("cp-1", "master", "founded", did("etcd: expected a member, seen none"))]},
+            {host: [step(host, "prepare", "marked", did("mark: expected demo, found nothing"))] for host in ("cp-1", "cp-2", "lb-1")},
+            {"cp-1": [step("cp-1", "master", "founded", did("etcd: expected a member, found none"))]},
             {"cp-1": [step("cp-1", "cni", "network", did())]},
             {"cp-2": [step("cp-2", "worker", "joined", {"busy": {"action": "x", "sinceMs": 1, "fence": 1}})]},
-            {"cp-2": [step("cp-2", "worker", "joined", did("node: expected, seen none"))]},
+            {"cp-2": [step("cp-2", "worker", "joined", did("node: expected, found none"))]},
         ]
     )
     code, output, counts = made.run("--diff")
@@ -203,7 +203,7 @@ def test_rounds_are_handed_over_one_after_another(play):
     ]
     # The first host's count includes the task that takes the lock.
     assert [counts[host]["changed"] for host in ("cp-1", "cp-2", "lb-1")] == [3, 2, 1], output
-    assert "etcd: expected a member, seen none" in output, "the diff is the host's own"
+    assert "etcd: expected a member, found none" in output, "the diff is the host's own"
 
 
 def test_an_inventory_without_the_plugin_is_no_success(play):
@@ -278,7 +278,7 @@ def test_check_mode_shows_differences_and_takes_nothing(play):
     assert code == 0, output
     assert made.log() == ["foresee"]
     assert [counts[host]["changed"] for host in ("cp-1", "cp-2", "lb-1")] == [2, 0, 1], output
-    assert "founded: expected yes, seen no" in output
+    assert "founded: expected yes, found no" in output
 
 
 def test_a_refusal_ends_the_play_for_all_and_keeps_the_fence(play):
@@ -347,7 +347,7 @@ def test_check_mode_shows_what_is_the_providers(play):
     code, output, counts = made.run("--check", "--diff")
     assert code == 0, output
     assert made.log() == ["foresee"]
-    assert "target cp-1: expected healthy, seen none" in output
+    assert "target cp-1: expected healthy, found none" in output
     assert counts["cp-1"]["changed"] == 1, output
 
 
@@ -391,7 +391,7 @@ def test_check_mode_shows_what_a_conversion_would_do(play):
     code, output, counts = made.run("--check", "--diff", playbook="convert")
     assert code == 0, output
     assert made.log() == ["foresee --convert"]
-    assert "kept: expected yes, seen no" in output
+    assert "kept: expected yes, found no" in output
     assert counts["cp-1"]["changed"] == 1
 
 

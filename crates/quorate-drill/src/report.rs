@@ -69,7 +69,7 @@ impl Report {
         for (name, summary) in self.streams() {
             if summary.longest_gap_ms > GAP_MS_MAX {
                 broken.push(format!(
-                    "{name}: expected no gap above {GAP_MS_MAX} ms, seen {} ms",
+                    "{name}: expected no gap above {GAP_MS_MAX} ms, found {} ms",
                     summary.longest_gap_ms
                 ));
             }

@@ -546,7 +546,7 @@ impl<'a> Reader<'a> {
             .map_err(|error| format!("it is not a journal entry ({error})"))?;
         if entry.seq != self.seq + 1 {
             return Err(format!(
-                "expected number {}, seen {}: lines are missing",
+                "expected number {}, found {}: lines are missing",
                 self.seq + 1,
                 entry.seq
             ));

@@ -131,7 +131,7 @@ fn a_missing_line_is_told() {
     fs::write(&path, format!("{}\n{}\n", lines[0], lines[2])).unwrap();
     let error = Journal::read(runs.path(), "r1").unwrap_err().to_string();
     assert!(
-        error.contains("line 2") && error.contains("expected number 2, seen 3"),
+        error.contains("line 2") && error.contains("expected number 2, found 3"),
         "{error}"
     );
 }

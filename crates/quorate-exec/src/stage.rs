@@ -536,8 +536,8 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
 
 fn late(step: &Step, within: Duration, seen: &str) -> String {
     format!(
-        "expected that {} within {} s, seen: {seen}",
-        step.ensure,
-        within.as_secs()
+        "timed out after {} s waiting until {}: {seen}",
+        within.as_secs(),
+        step.ensure
     )
 }

@@ -143,7 +143,7 @@ impl Local {
                 if seen != wanted {
                     return Err(Error::NotABase {
                         path: path.clone(),
-                        why: format!("expected {}, seen {}", wanted.as_str(), seen.as_str()),
+                        why: format!("expected {}, found {}", wanted.as_str(), seen.as_str()),
                     });
                 }
                 return Ok(base);

@@ -41,7 +41,7 @@ const NOTE_BYTES_MAX: u64 = 8 << 20;
 pub enum BackupError {
     /// The snapshot on the disk differs from the verified one.
     #[error(
-        "etcd's snapshot is damaged: expected the hash {expected}, seen {seen}; look at that host's disk"
+        "etcd's snapshot is damaged: expected the hash {expected}, found {seen}; look at that host's disk"
     )]
     Snapshot {
         /// The hash in the record, as hex.

@@ -70,7 +70,7 @@ pub enum AdoptedError {
     #[error("it is not a YAML mapping")]
     NoMapping,
     /// Its `apiVersion` or `kind` is not supported.
-    #[error("expected {expected}, seen {seen}")]
+    #[error("expected {expected}, found {seen}")]
     Kind {
         /// The supported values.
         expected: String,

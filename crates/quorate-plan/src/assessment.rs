@@ -355,7 +355,7 @@ impl Judge<'_> {
                     let expected = if wanted { "healthy" } else { "not registered" };
                     self.problem(
                         node,
-                        format!("target {instance}: expected {expected}, seen {target}"),
+                        format!("target {instance}: expected {expected}, found {target}"),
                     );
                 }
                 (Err(missing), _) => self.unknown.push(missing),
@@ -451,7 +451,7 @@ impl Judge<'_> {
                     self.problem(
                         "cluster",
                         format!(
-                            "addresses of the `kubernetes` service: expected {}, seen {}",
+                            "addresses of the `kubernetes` service: expected {}, found {}",
                             list(&wanted),
                             list(addresses)
                         ),

@@ -57,13 +57,13 @@ fn node_name(raw: &str) -> Result<Box<str>, String> {
         .find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '-' | '.')))
     {
         return Err(format!(
-            "expected a-z, 0-9, `-` and `.`, seen `{}`",
+            "expected a-z, 0-9, `-` and `.`, found `{}`",
             other.escape_debug()
         ));
     }
     if name.is_empty() || name.len() > NODE_LENGTH_MAX {
         return Err(format!(
-            "expected 1 to {NODE_LENGTH_MAX} characters, seen {}",
+            "expected 1 to {NODE_LENGTH_MAX} characters, found {}",
             name.len()
         ));
     }
@@ -209,17 +209,17 @@ mod tests {
         }
         let long = "y".repeat(64);
         for (bad, expected) in [
-            ("", "expected 1 to 253 characters, seen 0"),
+            ("", "expected 1 to 253 characters, found 0"),
             (
                 &*format!("{longest}x"),
-                "expected 1 to 253 characters, seen 254",
+                "expected 1 to 253 characters, found 254",
             ),
             (&*format!("a.{long}.b"), &*format!("`{long}` has 64")),
-            ("a_b", "seen `_`"),
-            ("a b", "seen ` `"),
-            ("../x", "seen `/`"),
-            ("k\u{f6}ln", "seen `\u{f6}`"),
-            ("\u{1b}[2J", "seen `\\u{1b}`"),
+            ("a_b", "found `_`"),
+            ("a b", "found ` `"),
+            ("../x", "found `/`"),
+            ("k\u{f6}ln", "found `\u{f6}`"),
+            ("\u{1b}[2J", "found `\\u{1b}`"),
             ("-a", "at both ends"),
             ("a-", "at both ends"),
             ("a..b", "both sides of a dot"),

@@ -105,7 +105,7 @@ macro_rules! refusal_table {
         expected: String,
         /// What was seen.
         seen: String,
-    } => "{node}: expected {expected}, seen {seen}";
+    } => "{node}: expected {expected}, found {seen}";
 
     /// The host's clock differs from the clocks of the other hosts.
     ClockDiffers = "clock-differs", accepted {
@@ -126,7 +126,7 @@ macro_rules! refusal_table {
         device: String,
         /// What was seen. Expected: an empty device, or this host's own etcd disk.
         seen: String,
-    } => "{device} on {node}: expected an empty disk or this host's own etcd disk, seen {seen}";
+    } => "{device} on {node}: expected an empty disk or this host's own etcd disk, found {seen}";
 
     /// Another process already listens on a port that the cluster needs.
     PortInUse = "port-in-use" {

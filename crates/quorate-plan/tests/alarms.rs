@@ -85,7 +85,7 @@ fn what_has_left_may_be_disarmed() {
     let open = gone.differences(&node("a"), &there).unwrap();
     assert_eq!(
         open.iter().map(|one| one.0.as_str()).collect::<Vec<_>>(),
-        ["alarm NOSPACE of member f1: expected disarmed, seen raised"]
+        ["alarm NOSPACE of member f1: expected disarmed, found raised"]
     );
 }
 

@@ -93,19 +93,19 @@ fn what_differs_is_said_in_dpkgs_words() {
     for (components, expected) in [
         (
             None,
-            "components: expected packages at 1.35.4-1.1, seen none",
+            "components: expected packages at 1.35.4-1.1, found none",
         ),
         (
             Some(with_kubelet(None)),
-            "package kubelet: expected 1.35.4-1.1, seen not installed",
+            "package kubelet: expected 1.35.4-1.1, found not installed",
         ),
         (
             Some(with_kubelet(Some((VERSION, false)))),
-            "package kubelet: expected held, seen not held",
+            "package kubelet: expected held, found not held",
         ),
         (
             Some(with_kubelet(Some(("1.35.5-1.1", true)))),
-            "package kubelet: expected 1.35.4-1.1, seen 1.35.5-1.1",
+            "package kubelet: expected 1.35.4-1.1, found 1.35.5-1.1",
         ),
     ] {
         assert_eq!(differing(&from_packages, components), [expected]);
@@ -117,7 +117,7 @@ fn another_source_or_another_repository_differs() {
     let there = || Some(with_kubelet(Some((VERSION, true))));
     let of_a_bundle = differing(&wanted(None), there()).join("\n");
     assert!(
-        of_a_bundle.contains("components' source: expected the bundle, seen packages"),
+        of_a_bundle.contains("components' source: expected the bundle, found packages"),
         "{of_a_bundle}"
     );
     let elsewhere = Packages {

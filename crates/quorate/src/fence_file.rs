@@ -67,7 +67,7 @@ impl FenceFile {
             .map_err(|error| none(text_file::json_error(&error)))?;
         if held.api_version != API_VERSION || held.kind != KIND {
             return Err(none(format!(
-                "expected {API_VERSION} {KIND}, seen {} {}",
+                "expected {API_VERSION} {KIND}, found {} {}",
                 quorate_base::escape::line(&held.api_version),
                 quorate_base::escape::line(&held.kind)
             )));

@@ -75,7 +75,7 @@ impl SavedPlan {
             .map_err(|error| no_plan(text_file::json_error(&error)))?;
         if saved.api_version != API_VERSION || saved.kind != KIND {
             return Err(no_plan(format!(
-                "expected {API_VERSION} {KIND}, seen {} {}",
+                "expected {API_VERSION} {KIND}, found {} {}",
                 quorate_base::escape::line(&saved.api_version),
                 quorate_base::escape::line(&saved.kind)
             )));

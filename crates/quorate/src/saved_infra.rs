@@ -178,7 +178,7 @@ impl SavedInfra {
             .map_err(|error| no_plan(text_file::json_error(&error)))?;
         if saved.api_version != API_VERSION || saved.kind != KIND {
             return Err(no_plan(format!(
-                "expected {API_VERSION} {KIND}, seen {} {}",
+                "expected {API_VERSION} {KIND}, found {} {}",
                 quorate_base::escape::line(&saved.api_version),
                 quorate_base::escape::line(&saved.kind)
             )));
@@ -212,7 +212,7 @@ impl SavedInfra {
                 name.map_or_else(|| "no cluster".to_owned(), ToString::to_string)
             };
             return Err(unfit(format!(
-                "it was created for {}, seen {}",
+                "it was created for {}, found {}",
                 name(self.cluster.as_ref()),
                 name(cluster)
             )));
@@ -230,7 +230,7 @@ pub fn same(before: &Members, now: &Members) -> Result<(), Failure> {
         return Ok(());
     }
     Err(unfit("etcd's members have changed").because(format!(
-        "expected {}, seen {}",
+        "expected {}, found {}",
         before.words(),
         now.words()
     )))

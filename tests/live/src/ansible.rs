@@ -179,7 +179,7 @@ pub fn nothing_to_do(
 
 /// Changes one setting on one host by hand. Check mode reports exactly that and leaves it; a play restores it and reports the same difference.
 fn turned(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
-    let difference = "net.ipv4.ip_forward: expected 1, seen 0";
+    let difference = "net.ipv4.ip_forward: expected 1, found 0";
     let turned = "test $(cat /proc/sys/net/ipv4/ip_forward) = 0";
     hosts.run("w-1", "echo 0 >/proc/sys/net/ipv4/ip_forward")?;
     let before = listings(hosts, names)?;

@@ -265,7 +265,7 @@ fn of_packages(
 
 /// Removes a package hold by hand. Check mode reports it, and a play holds the package again.
 fn let_go(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
-    let difference = "package kubelet: expected held, seen not held";
+    let difference = "package kubelet: expected held, found not held";
     let held = "apt-mark showhold | grep -qx kubelet";
     hosts.run("w-1", "apt-mark unhold kubelet")?;
     let checked = play(stage, OLDEST, SITE, &["--check", "--diff"])?;

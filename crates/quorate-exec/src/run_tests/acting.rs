@@ -255,7 +255,7 @@ async fn an_end_state_that_does_not_show_is_told_with_what_was_seen() {
     };
     assert_eq!(
         error,
-        "expected that empty-data guard is in place within 60 s, seen: member marker: expected present, seen missing"
+        "timed out after 60 s waiting until empty-data guard is in place: member marker: expected present, found missing"
     );
     assert!(begun.elapsed() >= Duration::from_secs(60));
     // Progress messages show what the run waits for.

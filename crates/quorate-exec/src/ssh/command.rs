@@ -115,7 +115,7 @@ pub enum SetupError {
         rule: &'static str,
     },
     /// The binary for the hosts cannot run there.
-    #[error("`{}` cannot be run on a host: expected a 64-bit ELF program for Linux, seen {seen}", path.display())]
+    #[error("`{}` cannot be run on a host: expected a 64-bit ELF program for Linux, found {seen}", path.display())]
     NoBinary {
         /// The file.
         path: PathBuf,

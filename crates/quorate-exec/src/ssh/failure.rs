@@ -118,7 +118,7 @@ pub enum SshFailure {
         binary: String,
     },
     /// A file arrived damaged.
-    #[error("{what} arrived damaged: expected {expected}, seen {seen}")]
+    #[error("{what} arrived damaged: expected {expected}, found {seen}")]
     Damaged {
         /// The file.
         what: String,
@@ -134,7 +134,7 @@ pub enum SshFailure {
         seen: String,
     },
     /// The response of the binary is invalid.
-    #[error("expected {expected}, seen {seen}")]
+    #[error("expected {expected}, found {seen}")]
     NotUnderstood {
         /// The expected response.
         expected: &'static str,

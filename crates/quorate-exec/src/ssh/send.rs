@@ -174,7 +174,7 @@ impl LocalBundle {
         let seen = hex(&bytes);
         if seen != id {
             return Err(here(
-                &format!("expected bundle {id}, seen bundle {seen}"),
+                &format!("expected bundle {id}, found bundle {seen}"),
                 dir,
             ));
         }

@@ -108,7 +108,7 @@ async fn has_it(client: &Client, here: &Status, learner: MemberId) -> Result<(),
 /// It is not enough that the status contains the leader: a disconnected learner starts no election, and keeps reporting the last leader.
 fn follows(here: &Status, there: &Status, learner: MemberId) -> Result<(), String> {
     let differ = |what: &str, expected: String, seen: String| {
-        Err(format!("{what}: expected {expected}, seen {seen}"))
+        Err(format!("{what}: expected {expected}, found {seen}"))
     };
     let named = |leader: Option<MemberId>| leader.map_or("none".to_owned(), |id| id.to_string());
     if there.member_id != learner {
@@ -172,11 +172,11 @@ mod tests {
         // A learner that is disconnected from its peers still reports its last leader.
         assert_eq!(
             check(status(2, Some(1), 99)),
-            Err("log: expected up to 100, seen up to 99".into())
+            Err("log: expected up to 100, found up to 99".into())
         );
         for leader in [None, Some(3)] {
             let seen = check(status(2, leader, 100)).unwrap_err();
-            assert!(seen.starts_with("leader: expected 1, seen"), "{seen}");
+            assert!(seen.starts_with("leader: expected 1, found"), "{seen}");
         }
         // Another member has its address, or a member with the same ID belongs to another cluster.
         assert!(check(status(3, Some(1), 100)).is_err());

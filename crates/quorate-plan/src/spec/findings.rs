@@ -77,7 +77,7 @@ impl<'a> Findings<'a> {
         let diagnostic = self.report(
             Code::WrongType,
             span,
-            format!("expected {expected}, seen {seen}"),
+            format!("expected {expected}, found {seen}"),
         );
         diagnostic.label = format!("expected {expected}");
         diagnostic

@@ -289,7 +289,7 @@ impl Ways<'_> {
                 "`outside` is reserved for everything except the local hosts".to_owned()
             }
             Some(ProviderKind::Local) if name.as_str().len() > HOST_NAME_LENGTH_MAX => format!(
-                "a local host's name is also its machine name: expected at most {HOST_NAME_LENGTH_MAX} characters, seen {}",
+                "a local host's name is also its machine name: expected at most {HOST_NAME_LENGTH_MAX} characters, found {}",
                 name.as_str().len()
             ),
             Some(_) | None => return Some(name),

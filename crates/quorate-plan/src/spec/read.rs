@@ -342,7 +342,7 @@ pub(super) fn word<T: Clone>(
     let found = findings.report(
         Code::UnknownValue,
         given.span,
-        format!("expected {list}, seen `{}`", shown(&given.value)),
+        format!("expected {list}, found `{}`", shown(&given.value)),
     );
     found.label = match nearest(&given.value, &names) {
         Some(near) => format!("did you mean `{near}`?"),

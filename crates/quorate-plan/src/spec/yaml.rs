@@ -96,7 +96,7 @@ pub(super) fn tree(findings: &mut Findings<'_>) -> Option<Node> {
                 .report(
                     Code::NotACluster,
                     span,
-                    format!("expected a cluster file, seen {seen}"),
+                    format!("expected a cluster file, found {seen}"),
                 )
                 .help
                 .push("`quorate init cluster.yaml` writes one to start from".into());

@@ -13,7 +13,7 @@ use crate::{
 #[serde(transparent)]
 pub struct Evidence(pub String);
 
-/// One thing that differs from an end state: `net.ipv4.ip_forward: expected 1, seen 0`.
+/// One thing that differs from an end state: `net.ipv4.ip_forward: expected 1, found 0`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Difference(pub String);
@@ -67,7 +67,7 @@ impl Differences {
         seen: impl std::fmt::Display,
     ) {
         self.0.push(Difference(format!(
-            "{what}: expected {expected}, seen {seen}"
+            "{what}: expected {expected}, found {seen}"
         )));
     }
 

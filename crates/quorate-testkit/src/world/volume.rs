@@ -74,7 +74,7 @@ impl World {
         let machine = self.machine_mut(node);
         let told = told(machine).ok_or_else(|| failed("there is no such device"))?;
         if let Some(obstacle) = told.obstacle() {
-            return Err(failed(format!("expected an empty disk, seen {obstacle}")));
+            return Err(failed(format!("expected an empty disk, found {obstacle}")));
         }
         let mark = machine.disk.mark.as_ref().map(|mark| VolumeMark {
             cluster: mark.cluster.clone(),
@@ -82,7 +82,7 @@ impl World {
         });
         let volume = machine.volume.as_mut().expect("it was told of");
         if volume.mark.is_some() && volume.mark != mark {
-            return Err(failed("expected an empty disk, seen another host's"));
+            return Err(failed("expected an empty disk, found another host's"));
         }
         volume.holds = Holds::Ours;
         volume.mark = mark;

@@ -312,7 +312,7 @@ fn departs(events: &[Event], words: &str) {
     match follow(events, &Left::default()) {
         Ok(_) => panic!("it was followed, and should not be: {words}"),
         Err(Diverged { what, .. }) => {
-            assert!(what.contains(words), "expected `{words}`, seen `{what}`");
+            assert!(what.contains(words), "expected `{words}`, found `{what}`");
         }
     }
 }

@@ -57,7 +57,7 @@ async fn five_minutes_are_waited_for_and_told() {
             .expect("a control-plane node's")
             .to_owned();
         let begins = format!(
-            "target {node} ({instance}): expected healthy, seen initial (Elb.RegistrationInProgress), for "
+            "target {node} ({instance}): expected healthy, found initial (Elb.RegistrationInProgress), for "
         );
         for line in lines {
             assert!(line.starts_with(&begins), "{line}");

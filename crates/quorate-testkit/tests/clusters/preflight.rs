@@ -67,19 +67,19 @@ fn unfit_hosts() {
     };
     assert_eq!(
         on("cp-2", |hardware| hardware.cpus = 1),
-        "refused (unfit-host): cp-2: expected at least 2 processors, seen 1\n"
+        "refused (unfit-host): cp-2: expected at least 2 processors, found 1\n"
     );
     assert_eq!(
         on("cp-2", |hardware| hardware.memory_bytes = 1_500_000_000),
-        "refused (unfit-host): cp-2: expected at least 1700 MB of memory, seen 1500 MB\n"
+        "refused (unfit-host): cp-2: expected at least 1700 MB of memory, found 1500 MB\n"
     );
     assert_eq!(
         on("cp-2", |hardware| hardware.disk_free_bytes = 3 << 30),
-        "refused (unfit-host): cp-2: expected at least 4 GiB free for /var/lib, seen 3072 MiB\n"
+        "refused (unfit-host): cp-2: expected at least 4 GiB free for /var/lib, found 3072 MiB\n"
     );
     assert_eq!(
         on("w-1", |hardware| hardware.disk_free_bytes = 3 << 30),
-        "refused (unfit-host): w-1: expected at least 4 GiB free for /var/lib, seen 3072 MiB\n"
+        "refused (unfit-host): w-1: expected at least 4 GiB free for /var/lib, found 3072 MiB\n"
     );
     assert_eq!(
         on("cp-2", |hardware| hardware.arch = "aarch64".into()),
@@ -87,11 +87,11 @@ fn unfit_hosts() {
     );
     assert_eq!(
         on("lb-1", |hardware| hardware.systemd = None),
-        "refused (unfit-host): lb-1: expected systemd as the first process, seen another init\n"
+        "refused (unfit-host): lb-1: expected systemd as the first process, found another init\n"
     );
     assert_eq!(
         on("w-1", |hardware| hardware.lacks_runc = true),
-        "refused (unfit-host): w-1: expected the program `runc`, seen none: install it there (`apt install runc`, or `dnf install runc`)\n"
+        "refused (unfit-host): w-1: expected the program `runc`, found none: install it there (`apt install runc`, or `dnf install runc`)\n"
     );
     assert_eq!(
         on("lb-1", |hardware| hardware.lacks_runc = true),
@@ -139,13 +139,13 @@ fn what_can_be_accepted_is_accepted_for_one_host() {
     };
     assert_eq!(
         accepting(&[]),
-        "refused (unfit-host): cp-2: expected at least 2 processors, seen 1\n\
-         refused (unfit-host): cp-3: expected at least 2 processors, seen 1\n\
+        "refused (unfit-host): cp-2: expected at least 2 processors, found 1\n\
+         refused (unfit-host): cp-3: expected at least 2 processors, found 1\n\
          refused (clock-differs): the clock of w-1 differs from the other hosts by 9000 ms, 5000 ms are allowed\n"
     );
     assert_eq!(
         accepting(&["unfit-host=cp-2", "clock-differs=w-1"]),
-        "refused (unfit-host): cp-3: expected at least 2 processors, seen 1\n"
+        "refused (unfit-host): cp-3: expected at least 2 processors, found 1\n"
     );
     assert_eq!(
         accepting(&["unfit-host=cp-2", "unfit-host=cp-3", "clock-differs=w-1"]),
@@ -423,7 +423,7 @@ fn a_kernel_that_is_too_old() {
     };
     assert_eq!(
         old(&World::new(&intent.spec)),
-        "cp-2: expected Linux 5.4 or later, which Kubernetes supports, seen 4.18.0-553.el8.x86_64"
+        "cp-2: expected Linux 5.4 or later, which Kubernetes supports, found 4.18.0-553.el8.x86_64"
     );
     // A running cluster is not refused.
     assert_eq!(old(&grown(&intent)), "");

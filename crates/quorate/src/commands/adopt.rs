@@ -417,7 +417,7 @@ mod tests {
         }
         for (wrong, why) in [
             ("cp1", "expected NAME=ADDRESS"),
-            ("cp_1=10.0.0.11", "seen `_`"),
+            ("cp_1=10.0.0.11", "found `_`"),
             (
                 "cp1=host.example.org",
                 "`host.example.org` is not an IPv4 address",

@@ -181,7 +181,7 @@ fn pointed(cluster: &ClusterFile, text: &str) -> Result<Zeroizing<String>, Failu
     } else {
         Err(Failure::new(
             Exit::Unexpected,
-            format!("expected a kubeconfig with one server, seen {servers} in {ADMIN}"),
+            format!("expected a kubeconfig with one server, found {servers} in {ADMIN}"),
         ))
     }
 }

@@ -240,7 +240,7 @@ fn a_plan_that_was_saved_is_bound() {
         made.run("infra apply saved --yes")
     };
     with("plan", json!("YW5vdGhlcg==")).is(3, &["the plan in it is damaged"]);
-    with("cluster", json!("other")).is(3, &["it was created for other, seen no cluster"]);
+    with("cluster", json!("other")).is(3, &["it was created for other, found no cluster"]);
     with("members", json!({"seen": "noEtcd"})).is(3, &["etcd's members have changed"]);
     with("kind", json!("SavedPlan")).is(2, &["is not a saved plan"]);
     with("more", json!(1)).is(2, &["is not a saved plan"]);

@@ -126,7 +126,7 @@ fn read(nodes: &[Value], version: &Value) -> Result<Whose, String> {
     let seen = version["gitVersion"].as_str().unwrap_or_default();
     let kubernetes = release(seen).ok_or_else(|| {
         format!(
-            "expected a version as `v1.35.4`, seen `{}`",
+            "expected a version as `v1.35.4`, found `{}`",
             escape::line(seen)
         )
     })?;
@@ -152,7 +152,7 @@ fn one_address_each<'a>(hosts: impl Iterator<Item = &'a Host>) -> Result<(), Str
     for host in hosts {
         if let Some(other) = seen.insert(host.address, &host.name) {
             return Err(format!(
-                "expected a unique InternalIP on each node, seen {} on {other} and {}: set `--node-ip` of their kubelets",
+                "expected a unique InternalIP on each node, found {} on {other} and {}: set `--node-ip` of their kubelets",
                 host.address, host.name
             ));
         }
@@ -174,7 +174,7 @@ fn host(node: &Value) -> Result<Host, String> {
             .parse()
             .map_err(|error: NameError| format!("expected a node's name: {error}"))?,
         address: address
-            .ok_or_else(|| format!("expected an IPv4 InternalIP on node {shown}, seen none"))?,
+            .ok_or_else(|| format!("expected an IPv4 InternalIP on node {shown}, found none"))?,
     })
 }
 
@@ -283,11 +283,11 @@ mod tests {
             (
                 vec![control_plane_node("cp1")],
                 json!({ "gitVersion": "v1.35" }),
-                "seen `v1.35`",
+                "found `v1.35`",
             ),
         ] {
             let error = read(&nodes, &version).unwrap_err();
-            assert!(error.contains(words), "expected `{words}`, seen `{error}`");
+            assert!(error.contains(words), "expected `{words}`, found `{error}`");
             assert!(!error.contains('\u{1b}'), "{error:?}");
         }
     }
