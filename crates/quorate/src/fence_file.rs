@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::{BackupPlace, ClusterFile},
     failure::Failure,
-    saved::{check_parts, cluster_of, write_saved},
+    saved::{check_parts, cluster_of, parse_saved, write_saved},
     show::json::API_VERSION,
     state::Directories,
     text_file,
@@ -63,16 +63,7 @@ impl FenceFile {
             Failure::usage(format!("`{}` is not a lock file: {detail}", path.display()))
                 .hint("`quorate lock take --out FILE` writes one")
         };
-        let held: Self = serde_json::from_slice(text.as_bytes())
-            .map_err(|error| none(text_file::json_error(&error)))?;
-        if held.api_version != API_VERSION || held.kind != KIND {
-            return Err(none(format!(
-                "expected {API_VERSION} {KIND}, found {} {}",
-                quorate_base::escape::line(&held.api_version),
-                quorate_base::escape::line(&held.kind)
-            )));
-        }
-        Ok(held)
+        parse_saved(&text, KIND).map_err(none)
     }
 
     /// The cluster of the lock, with the data that is needed to connect to it.

@@ -5,9 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_base::file;
+use quorate_base::{escape, file};
 use quorate_plan::{Intent, Plan, Stage};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     cluster::{BackupPlace, ClusterFile},
@@ -71,16 +71,7 @@ impl SavedPlan {
             ))
             .hint("use -f for a cluster file; `quorate plan --out FILE` saves a plan")
         };
-        let saved: Self = serde_json::from_slice(text.as_bytes())
-            .map_err(|error| no_plan(text_file::json_error(&error)))?;
-        if saved.api_version != API_VERSION || saved.kind != KIND {
-            return Err(no_plan(format!(
-                "expected {API_VERSION} {KIND}, found {} {}",
-                quorate_base::escape::line(&saved.api_version),
-                quorate_base::escape::line(&saved.kind)
-            )));
-        }
-        Ok(saved)
+        parse_saved(&text, KIND).map_err(no_plan)
     }
 
     /// The cluster of the plan, with the data that is needed to connect to it.
@@ -93,6 +84,29 @@ impl SavedPlan {
         check_parts(&cluster, &self.intent, "plan", again)?;
         Ok(cluster)
     }
+}
+
+/// Parses a saved object. Its kind is checked first, so that a file of another command is not reported as one with missing fields.
+///
+/// # Errors
+/// Why the text is no object of this kind.
+pub fn parse_saved<T: DeserializeOwned>(text: &str, kind: &str) -> Result<T, String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Header {
+        api_version: String,
+        kind: String,
+    }
+    let invalid = |error| text_file::json_error(&error);
+    let header: Header = serde_json::from_slice(text.as_bytes()).map_err(invalid)?;
+    if header.api_version != API_VERSION || header.kind != kind {
+        return Err(format!(
+            "expected {API_VERSION} {kind}, found {} {}",
+            escape::line(&header.api_version),
+            escape::line(&header.kind)
+        ));
+    }
+    serde_json::from_slice(text.as_bytes()).map_err(invalid)
 }
 
 /// Writes a file for a later command, or replaces an existing one. Only its owner can read it.
@@ -238,7 +252,7 @@ fn first_difference(
 fn short(value: Option<&serde_json::Value>) -> String {
     value.map_or_else(
         || "nothing".to_owned(),
-        |value| quorate_base::escape::line(&value.to_string()),
+        |value| escape::line(&value.to_string()),
     )
 }
 
@@ -249,7 +263,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_its_owners_alone_and_a_link_stays_one() {
+    fn a_plan_of_another_command_is_named_by_its_kind() {
+        let text = include_str!("../tests/released/infra.plan");
+        assert_eq!(
+            parse_saved::<SavedPlan>(text, KIND).err().as_deref(),
+            Some("expected quorate/v1 SavedPlan, found quorate/v1 SavedInfraPlan")
+        );
+    }
+
+    #[test]
+    fn a_saved_file_is_private_and_a_link_stays_a_link() {
         let folder = tempfile::tempdir().unwrap();
         let (file, link) = (folder.path().join("plan"), folder.path().join("link"));
         fs::write(&file, "old").unwrap();

@@ -14,7 +14,11 @@ use quorate_plan::{ClusterName, MemberId, Observation, Quorum};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::Configured, exit::Exit, failure::Failure, saved::write_saved, show::json::API_VERSION,
+    cluster::Configured,
+    exit::Exit,
+    failure::Failure,
+    saved::{parse_saved, write_saved},
+    show::json::API_VERSION,
     text_file,
 };
 
@@ -174,16 +178,7 @@ impl SavedInfra {
             ))
             .hint("use -f for a cluster file; `quorate infra plan --out FILE` saves a plan")
         };
-        let saved: Self = serde_json::from_slice(text.as_bytes())
-            .map_err(|error| no_plan(text_file::json_error(&error)))?;
-        if saved.api_version != API_VERSION || saved.kind != KIND {
-            return Err(no_plan(format!(
-                "expected {API_VERSION} {KIND}, found {} {}",
-                quorate_base::escape::line(&saved.api_version),
-                quorate_base::escape::line(&saved.kind)
-            )));
-        }
-        Ok(saved)
+        parse_saved(&text, KIND).map_err(no_plan)
     }
 
     /// Returns Terraform's plan if neither the plan nor the cluster file has changed.
