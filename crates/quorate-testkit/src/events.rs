@@ -257,10 +257,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             let disk = &mut world.machine_mut(&host()).disk;
             disk.images.insert((*image).to_owned());
         }
-        ["delete-image", _, name] => {
-            let images = &mut world.machine_mut(&host()).disk.images;
-            images.retain(|image| quorate_plan::image::Image::of(image).name != *name);
-        }
+        ["delete-image", _, name] => world.delete_image(&host(), name),
         ["registry", _, state @ ("on" | "off")] => {
             world.machine_mut(&host()).disk.foreign.no_registry = *state == "off";
         }

@@ -1,6 +1,7 @@
 //! All nodes of a cluster reboot one after the other under load, and clients notice nothing but reconnections. Then a command runs on nodes, and a worker is removed.
 
 use anyhow::{Context as _, Result};
+use quorate_testkit::conform::Happened;
 
 use crate::{
     judge::ETCDCTL,
@@ -80,6 +81,7 @@ fn lose_sandbox_image(stage: &mut Stage, file: &str) -> Result<()> {
     let nodes = ["cp-2", "w-1"];
     for node in nodes {
         stage.on_host(file, node, prune)?;
+        stage.tell("live-reboot", Happened::SandboxImageDeleted(node.parse()?));
     }
     let status = stage.quorate(&["status", "-f", file])?;
     let is_reported = |node: &&str| said(&status).contains(&format!("{node}: the sandbox image"));

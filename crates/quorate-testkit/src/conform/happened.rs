@@ -16,6 +16,8 @@ pub enum Happened {
     PoweredOff(NodeName),
     /// The upgrade of a control-plane node has failed, and etcd did not start after the rollback.
     RollbackFailed(NodeName),
+    /// The sandbox image of a node was deleted.
+    SandboxImageDeleted(NodeName),
     /// All machines are connected again.
     Healed,
     /// An operator changed the cluster manually, with tools that write no journal. Its state is unknown from then on.
@@ -49,6 +51,9 @@ impl Happened {
             Self::RollbackFailed(node) => {
                 left.in_hand.retain(|step| !on(step, node));
                 each(&mut left.worlds, |world| world.fail_rollback(node));
+            }
+            Self::SandboxImageDeleted(node) => {
+                each(&mut left.worlds, |world| world.delete_image(node, "pause"));
             }
             Self::Healed => each(&mut left.worlds, |world| {
                 let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_plan::{NodeName, state, wire::ImageQuestion};
+use quorate_plan::{NodeName, image::Image, state, wire::ImageQuestion};
 
 use super::{
     World,
@@ -35,6 +35,12 @@ impl Effect for state::Images {
 }
 
 impl World {
+    /// Deletes a host's images with this name, such as `pause`.
+    pub(crate) fn delete_image(&mut self, node: &NodeName, name: &str) {
+        let images = &mut self.machine_mut(node).disk.images;
+        images.retain(|image| Image::of(image).name != name);
+    }
+
     /// Whether the image was never pulled or imported in the cluster.
     fn no_node_has(&self, image: &str) -> bool {
         let mut clusters = self.clusters.values();
