@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use crate::lab::{BACKENDS, wait_until};
+use crate::lab::{BACKENDS, WAIT_MAX, wait_until};
 
 /// How long a client waits for a response.
 pub const TIMEOUT: Duration = Duration::from_secs(4);
@@ -33,12 +33,20 @@ impl Client {
 
     /// Connects until the load balancer chooses this backend.
     pub fn reach(address: SocketAddr, backend: usize) -> Result<Self> {
+        Self::reach_within(address, backend, WAIT_MAX)
+    }
+
+    pub fn reach_within(address: SocketAddr, backend: usize, limit: Duration) -> Result<Self> {
         // The others stay open, for load balancers that prefer the backend with the fewest connections.
         let mut clients = Vec::new();
-        wait_until(&format!("{address} forwards to backend {backend}"), || {
-            clients.extend(Self::connect(address));
-            clients.last().is_some_and(|last| last.backend == backend)
-        })?;
+        wait_until(
+            &format!("{address} forwards to backend {backend}"),
+            limit,
+            || {
+                clients.extend(Self::connect(address));
+                clients.last().is_some_and(|last| last.backend == backend)
+            },
+        )?;
         clients.pop().context("no connection")
     }
 

@@ -11,7 +11,7 @@ use anyhow::Result;
 
 use crate::{
     client::{Client, TIMEOUT},
-    lab::{self, BACKENDS, Fault, Lab},
+    lab::{self, BACKENDS, Fault, Lab, WAIT_MAX},
     proxy::{Kind, Proxy},
     table::Table,
 };
@@ -23,6 +23,10 @@ const PAUSE: Duration = Duration::from_millis(3);
 /// The default of five rounds is an hour.
 const SOAK_PER_ROUND: Duration = Duration::from_secs(720);
 const BUSY_THREADS: usize = 24;
+/// Faults of each kind before and after the soak, however long it is.
+const SOAK_FAULTS: usize = 20;
+/// How long to wait for an overloaded peer that avoids a healthy backend. It may do so for as long as the load lasts.
+const SOAK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 const FAULTS: [(Fault, [&str; 2]); 3] = [
     (
@@ -52,24 +56,36 @@ fn start_all(lab: &Lab) -> Result<Vec<Proxy>> {
 /// Injects each fault four times per round.
 pub fn measure(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
     let proxies = start_all(lab)?;
-    faults(lab, &proxies, 4 * rounds, table)
+    faults(lab, &proxies, 4 * rounds, WAIT_MAX, table)
 }
 
-fn faults(lab: &mut Lab, proxies: &[Proxy], count: usize, table: &mut Table) -> Result<()> {
+/// A peer that does not use the backend within `wait_max` is left out of that fault. For Quorate that would be a bug.
+fn faults(
+    lab: &mut Lab,
+    proxies: &[Proxy],
+    count: usize,
+    wait_max: Duration,
+    table: &mut Table,
+) -> Result<()> {
+    let reach = |proxy: &Proxy, backend| match proxy.kind {
+        Kind::Quorate => Client::reach(proxy.address, backend).map(Some),
+        _ => Ok(Client::reach_within(proxy.address, backend, wait_max).ok()),
+    };
     let mut healed = [Instant::now(); BACKENDS];
     for (fault, figures) in FAULTS {
         for number in 0..count {
             eprintln!("{fault:?}: {} of {count}", number + 1);
             let victim = number % BACKENDS;
             thread::sleep(WARM_UP.saturating_sub(healed[victim].elapsed()));
-            let mut clients = Vec::new();
+            let (mut clients, mut measured) = (Vec::new(), Vec::new());
             for proxy in proxies {
+                let Some(established) = reach(proxy, victim)? else {
+                    table.leave_out(proxy.kind);
+                    continue;
+                };
                 clients.push((proxy, figures[0], None));
-                clients.push((
-                    proxy,
-                    figures[1],
-                    Some(Client::reach(proxy.address, victim)?),
-                ));
+                clients.push((proxy, figures[1], Some(established)));
+                measured.push(proxy);
             }
             let injected = &AtomicBool::new(false);
             thread::scope(|scope| {
@@ -91,8 +107,8 @@ fn faults(lab: &mut Lab, proxies: &[Proxy], count: usize, table: &mut Table) -> 
             })?;
             lab.set(victim, fault, false)?;
             healed[victim] = Instant::now();
-            for proxy in proxies {
-                Client::reach(proxy.address, victim)?;
+            for proxy in measured {
+                reach(proxy, victim)?;
             }
         }
     }
@@ -122,8 +138,12 @@ fn gap_ms(address: SocketAddr, mut kept: Option<Client>, injected: &AtomicBool) 
     longest.as_secs_f64() * 1e3
 }
 
-/// Overloads both cores, and counts reset connections to healthy backends. Then measures real failovers under the same load.
+/// Overloads both cores, and counts reset connections to healthy backends. Then measures real failovers under the same load, and compares them with
+/// those before it.
 pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
+    let mut idle = Table::default();
+    faults(lab, &start_all(lab)?, SOAK_FAULTS, WAIT_MAX, &mut idle)?;
+    table.compare_with_idle(idle);
     let proxies = start_all(lab)?;
     let mut clients = Vec::new();
     for proxy in &proxies {
@@ -179,5 +199,5 @@ pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
         table.add("F5 false failovers", kind, resets.into());
     }
     drop(clients);
-    faults(lab, &proxies, rounds, table)
+    faults(lab, &proxies, SOAK_FAULTS, SOAK_WAIT_MAX, table)
 }

@@ -25,6 +25,7 @@ use crate::{
 };
 
 pub const BACKENDS: usize = 3;
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// How a backend fails.
 #[derive(Clone, Copy, Debug)]
@@ -72,10 +73,10 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
+pub fn wait_until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) -> Result<()> {
     let start = Instant::now();
     while !holds() {
-        ensure!(start.elapsed().as_secs() < 60, "timed out: {what}");
+        ensure!(start.elapsed() < limit, "timed out: {what}");
         thread::sleep(Duration::from_millis(5));
     }
     Ok(())
@@ -109,7 +110,7 @@ impl Lab {
                 .args(["backend", &backend.to_string()])
                 .arg(directory.path());
             backends.push(command.stdin(std::process::Stdio::piped()).spawn()?);
-            wait_until("a backend starts", || {
+            wait_until("a backend starts", WAIT_MAX, || {
                 Client::connect(address(backend)).is_ok()
             })?;
             cas += &fs::read_to_string(directory.path().join(format!("{backend}.crt")))?;
