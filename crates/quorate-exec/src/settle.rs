@@ -39,15 +39,11 @@ pub async fn settle<H: Hosts, I: Infra>(
         let only_skipped = assessment.problems.is_empty()
             && !assessment.unknown.is_empty()
             && assessment.unknown.iter().all(|one| skipped.contains(one));
-        // Waiting does not repair a backup.
-        let only_backups = assessment.health == Health::Degraded
+        let only_permanent = assessment.health == Health::Degraded
             && assessment.unknown.is_empty()
-            && assessment
-                .problems
-                .iter()
-                .all(|problem| problem.on == BACKUPS);
+            && assessment.problems.iter().all(Problem::is_permanent);
         if assessment.health == Health::Healthy
-            || only_backups
+            || only_permanent
             || only_skipped
             || only_lost_workers(&lost, intent, &seen, &assessment)
             || only_dns_is_on_one_node(intent, &seen)

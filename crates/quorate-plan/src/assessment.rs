@@ -33,6 +33,8 @@ pub use certificates::Expiry;
 pub use roles::{Role, RoleHolders};
 pub use sharing::SharedAddress;
 
+const NO_SANDBOX_IMAGE: &str = "the sandbox image `pause` is missing or not pinned, and no pod starts without it: `quorate apply` restores it";
+
 /// The state of the cluster, compared with its file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -173,6 +175,13 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
     }
 }
 
+impl Problem {
+    /// Whether waiting is known not to solve it.
+    pub fn is_permanent(&self) -> bool {
+        self.on == BACKUPS || self.what == NO_SANDBOX_IMAGE
+    }
+}
+
 impl Assessment {
     /// The role that tolerates the fewest failures, if that is not etcd. Because of it, the cluster survives fewer failures than its etcd members
     /// would.
@@ -241,9 +250,10 @@ impl Judge<'_> {
                 }
             };
             self.unknown.extend(unreadable(node, facts));
-            if sandbox_image::is_lost(self.intent, facts) {
-                let what = "the sandbox image `pause` is missing or not pinned, and no pod starts without it: `quorate apply` restores it";
-                self.problem(node, what.into());
+            match sandbox_image::is_lost(self.intent, facts) {
+                Ok(true) => self.problem(node, NO_SANDBOX_IMAGE.into()),
+                Ok(false) => {}
+                Err(missing) => self.unknown.push(missing.on(node)),
             }
             for (file, fault) in facts.manifest_faults.get().into_iter().flatten() {
                 self.problem(

@@ -30,6 +30,7 @@
 //! | `pod-network NAMESPACE/NAME` | that DaemonSet is the existing cluster's pod network |
 //! | `new-daemonset IMAGE`, `import-image HOST IMAGE` | new control-plane nodes need an image that no node has pulled, or an operator imports it there |
 //! | `delete-image HOST NAME` | the images with that name, such as `pause`, are pruned |
+//! | `delete-bundles HOST` | the bundles that the host stores are deleted |
 //! | `registry HOST off`, `registry HOST on` | that host cannot reach any registry, or can again |
 //! | `stores KIND NAMESPACE/NAME`, `stores-nothing` | an object in the cluster contains the control-plane node's old address, or none does any more |
 //! | `old-peer-url`, `new-peer-url` | the only member announces 127.0.0.1 as its peer URL, or the correct address |
@@ -257,6 +258,7 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             let disk = &mut world.machine_mut(&host()).disk;
             disk.images.insert((*image).to_owned());
         }
+        ["delete-bundles", _] => world.machine_mut(&host()).disk.bundles.clear(),
         ["delete-image", _, name] => world.delete_image(&host(), name),
         ["registry", _, state @ ("on" | "off")] => {
             world.machine_mut(&host()).disk.foreign.no_registry = *state == "off";

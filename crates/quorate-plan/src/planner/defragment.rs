@@ -70,6 +70,7 @@ fn add(
         convergence,
         verb: "Defragment",
         drains_pods: false,
+        restarts_pods: false,
     };
     let mut still_full = None;
     for node in &nodes {

@@ -120,6 +120,7 @@ pub(super) fn plan(
             convergence: &convergence,
             verb,
             drains_pods: true,
+            restarts_pods: true,
         };
         let visit = |node| {
             let (peer, votes) = (convergence.peer(node), votes(&intent.spec, node));

@@ -86,6 +86,7 @@ impl<'a> PeerProxy<'a> {
             convergence,
             verb: "Enable the mixed version proxy on",
             drains_pods: false,
+            restarts_pods: true,
         };
         let (first, manifest) = self.servers[0];
         let recorded = asked(

@@ -25,6 +25,8 @@ pub(super) struct Roll<'a> {
     /// The beginning of the titles: `Reboot`.
     pub(super) verb: &'static str,
     pub(super) drains_pods: bool,
+    /// Whether the node has to start pods again, including static ones.
+    pub(super) restarts_pods: bool,
 }
 
 /// Whether the node's etcd member votes together with others.
@@ -94,8 +96,8 @@ impl Roll<'_> {
             if self.drains_pods && !(open.is_empty() && self.is_reached(&returned)) {
                 returns.push(returned);
             }
-            if !open.is_empty() {
-                imports.extend(self.import(node).filter(|step| !draft.plans(step)));
+            if self.restarts_pods && !open.is_empty() {
+                imports.extend(self.imports(draft, node)?);
             }
             steps.extend(open);
         }
@@ -127,11 +129,15 @@ impl Roll<'_> {
         Ok(())
     }
 
-    /// The step that restores a lost sandbox image, without which the node would not come back.
-    fn import(&self, node: &NodeName) -> Option<Step> {
-        let facts = self.convergence.seen.host(node).ok()?;
-        let images = sandbox_image::restored(self.convergence.intent, facts)?;
-        Some(Step::on_host(node, images.into(), Reason::Prerequisite))
+    /// The steps that restore a lost sandbox image, without which the node would not come back.
+    fn imports(&self, draft: &Draft, node: &NodeName) -> Result<Vec<Step>, Refusal> {
+        let Ok(facts) = self.convergence.seen.host(node) else {
+            return Ok(Vec::new());
+        };
+        let states = sandbox_image::restored(self.convergence.intent, node, facts)?;
+        let step = |state| Step::on_host(node, state, Reason::Prerequisite);
+        let is_open = |step: &Step| !self.is_reached(step) && !draft.plans(step);
+        Ok(states.into_iter().map(step).filter(is_open).collect())
     }
 
     pub(super) fn is_reached(&self, step: &Step) -> bool {

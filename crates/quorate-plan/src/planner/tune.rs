@@ -102,6 +102,7 @@ fn add(
         convergence: &Convergence::of_running(intent, seen, BTreeSet::new(), Reason::Asked)?,
         verb: "Tune",
         drains_pods: false,
+        restarts_pods: true,
     };
     for state in states {
         let node = &state.node.name.clone();

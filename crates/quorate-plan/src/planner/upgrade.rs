@@ -143,6 +143,7 @@ fn draft_upgrade(
         convergence,
         verb: "Upgrade the control plane of",
         drains_pods: false,
+        restarts_pods: true,
     };
 
     let has_control_plane = spec

@@ -354,6 +354,7 @@ fn a_fact_that_a_host_cannot_read_is_not_healthy() {
     check("cp-2", |facts| facts.pki = failed());
     check("cp-2", |facts| facts.machine = failed());
     check("w-1", |facts| facts.kubeconfigs = failed());
+    check("w-1", |facts| facts.images = failed());
     check("w-1", |facts| facts.units = failed());
     check("w-1", |facts| facts.endpoint = failed());
     check("lb-1", |facts| facts.balancer = failed());

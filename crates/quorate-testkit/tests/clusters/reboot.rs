@@ -3,7 +3,7 @@
 use std::{cell::Cell, collections::BTreeSet};
 
 use quorate_exec::{StopSignal, observe, run};
-use quorate_plan::{Goal, Intent, NodeName, Plan, event::Verdict};
+use quorate_plan::{Goal, Intent, Missing, NodeName, Plan, Refusal, Seen, event::Verdict};
 use quorate_testkit::{
     World,
     conform::{Left, follow},
@@ -129,4 +129,33 @@ async fn the_start_of_all_machines_is_followed_after_two_runs() {
     });
     let start = apply(&shared, &intent, operator(4), Script::none()).await;
     follow(&start.events, &left).unwrap_or_else(|diverged| panic!("{diverged}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_sandbox_image_of_another_bundle_is_refused() {
+    let (shared, intent) = running(Cluster::default()).await;
+    let mut intent = of(&shared, &intent, &["cp-1", "cp-2"]).await;
+    intent.bundle.id = "f".repeat(64);
+    let planned = |intent: &Intent, images| {
+        let mut seen = shared.world().observe(intent);
+        let Some(Seen::Known { value: facts, .. }) = seen.hosts.get_mut(&node("cp-2")) else {
+            panic!("cp-2 responds");
+        };
+        facts.images = images;
+        quorate_plan::plan(intent, &seen)
+    };
+    let lost = planned(&intent, Seen::now([].into()));
+    assert!(
+        matches!(&lost.refused[..], [Refusal::UnfitHost { node, .. }] if node.as_str() == "cp-2"),
+        "{:?}",
+        lost.refused
+    );
+    assert!(lost.plan.stages.is_empty());
+
+    let stopped = Missing::no_answer("images", "containerd does not run");
+    let unknown = planned(&intent, Seen::Unknown(stopped));
+    assert!(titles(&unknown.plan).contains(&"Reboot cp-2"));
+
+    intent.accepted.insert("unfit-host=cp-2".parse().unwrap());
+    assert_eq!(planned(&intent, Seen::now([].into())).plan, unknown.plan);
 }
