@@ -83,7 +83,9 @@ fn lose_sandbox_image(stage: &mut Stage, file: &str) -> Result<()> {
         stage.on_host(file, node, prune)?;
         stage.tell("live-reboot", Happened::SandboxImageDeleted(node.parse()?));
     }
-    stage.on_host(file, "w-1", "rm -r /var/lib/quorate/bundles/*")?;
+    // Local hosts mount the bundle of the operator.
+    let detach = "cd /var/lib/quorate/bundles && umount -- * && rmdir -- *";
+    stage.on_host(file, "w-1", detach)?;
     stage.tell("live-reboot", Happened::BundlesDeleted("w-1".parse()?));
     let status = stage.quorate(&["status", "-f", file])?;
     let is_reported = |node: &&str| said(&status).contains(&format!("{node}: the sandbox image"));
