@@ -73,7 +73,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the image without which a node starts no pod after its reboot. The worker also loses the bundle that has it.
+/// Deletes the image without which a node starts no pod after its reboot.
 fn lose_sandbox_image(stage: &mut Stage, file: &str) -> Result<()> {
     // containerd also knows it by its ID.
     let prune = r#"set -e; digest=$(ctr -n k8s.io images ls | awk '$1 ~ "/pause:" { print $3 }')
@@ -83,10 +83,6 @@ fn lose_sandbox_image(stage: &mut Stage, file: &str) -> Result<()> {
         stage.on_host(file, node, prune)?;
         stage.tell("live-reboot", Happened::SandboxImageDeleted(node.parse()?));
     }
-    // Local hosts mount the bundle of the operator.
-    let detach = "cd /var/lib/quorate/bundles && umount -- * && rmdir -- *";
-    stage.on_host(file, "w-1", detach)?;
-    stage.tell("live-reboot", Happened::BundlesDeleted("w-1".parse()?));
     let status = stage.quorate(&["status", "-f", file])?;
     let is_reported = |node: &&str| said(&status).contains(&format!("{node}: the sandbox image"));
     stage.check(

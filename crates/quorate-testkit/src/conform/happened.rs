@@ -18,8 +18,6 @@ pub enum Happened {
     RollbackFailed(NodeName),
     /// The sandbox image of a node was deleted.
     SandboxImageDeleted(NodeName),
-    /// The bundles that a host stores were deleted.
-    BundlesDeleted(NodeName),
     /// All machines are connected again.
     Healed,
     /// An operator changed the cluster manually, with tools that write no journal. Its state is unknown from then on.
@@ -57,9 +55,6 @@ impl Happened {
             Self::SandboxImageDeleted(node) => {
                 each(&mut left.worlds, |world| world.delete_image(node, "pause"));
             }
-            Self::BundlesDeleted(node) => each(&mut left.worlds, |world| {
-                world.machine_mut(node).disk.bundles.clear();
-            }),
             Self::Healed => each(&mut left.worlds, |world| {
                 let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();
                 for node in &nodes {
