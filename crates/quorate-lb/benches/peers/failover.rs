@@ -68,7 +68,7 @@ fn faults(
     table: &mut Table,
 ) -> Result<()> {
     let reach = |proxy: &Proxy, backend| match proxy.kind {
-        Kind::Quorate => Client::reach(proxy.address, backend).map(Some),
+        Kind::Quorate | Kind::QuorateEager => Client::reach(proxy.address, backend).map(Some),
         _ => Ok(Client::reach_within(proxy.address, backend, wait_max).ok()),
     };
     let mut healed = [Instant::now(); BACKENDS];
