@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_plan::{
     Goal, Intent, Missing, NodeName, Observation, Refusal,
-    assessment::{Assessment, BACKUPS, Health, Problem, assess},
+    assessment::{BACKUPS, Health, Problem, assess},
 };
 use tokio::time::{Instant, sleep};
 
@@ -34,28 +34,12 @@ pub async fn settle<H: Hosts, I: Infra>(
     loop {
         let seen = observe(world, intent).await;
         lost.retain(|node| seen.host(node).is_err());
-        let assessment = assess(intent, &seen);
-        let skipped = skipped_workers(intent, &seen);
-        let only_skipped = assessment.problems.is_empty()
-            && !assessment.unknown.is_empty()
-            && assessment.unknown.iter().all(|one| skipped.contains(one));
-        let only_permanent = assessment.health == Health::Degraded
-            && assessment.unknown.is_empty()
-            && assessment.problems.iter().all(Problem::is_permanent);
-        if assessment.health == Health::Healthy
-            || only_permanent
-            || only_skipped
-            || only_lost_workers(&lost, intent, &seen, &assessment)
-            || only_dns_is_on_one_node(intent, &seen)
-            || began.elapsed() > HEALTHY_MAX
-        {
+        let Some(reason) = awaited(intent, &seen, &lost) else {
+            return seen;
+        };
+        if began.elapsed() > HEALTHY_MAX {
             return seen;
         }
-        let problem = assessment.problems.first();
-        let reason = problem
-            .map(|problem| format!("{}: {}", problem.on, problem.what))
-            .or_else(|| assessment.unknown.first().map(ToString::to_string))
-            .unwrap_or_default();
         if reason != reported {
             report(&reason);
             reported = reason;
@@ -64,23 +48,39 @@ pub async fn settle<H: Hosts, I: Infra>(
     }
 }
 
-/// Whether the only problem besides backups is that all pods of the cluster DNS run on one node. They do not move by themselves.
-pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bool {
+/// The first reason to wait. `None`: more time cannot help.
+fn awaited(intent: &Intent, seen: &Observation, lost: &[&NodeName]) -> Option<String> {
     let assessment = assess(intent, seen);
-    let on_one_node =
-        matches!(seen.api(), Ok(Some(api)) if matches!(api.dns_on_one_node(), Ok(Some(_))));
-    let problems = assessment.problems.iter().filter(|one| one.on != BACKUPS);
-    on_one_node && problems.count() == 1 && assessment.unknown.is_empty()
+    let mut excused = skipped_workers(intent, seen);
+    excused.extend(lost.iter().filter_map(|node| seen.host(node).err()));
+    let may_pass =
+        |one: &&Problem| !one.is_permanent() && !follows_from_loss(one, lost, intent, seen);
+    if let Some(problem) = assessment.problems.iter().find(may_pass) {
+        return Some(format!("{}: {}", problem.on, problem.what));
+    }
+    if let Some(missing) = assessment.unknown.iter().find(|one| !excused.contains(one)) {
+        return Some(missing.to_string());
+    }
+    let serves = matches!(assessment.health, Health::Healthy | Health::Degraded);
+    (!serves).then(|| "the control plane does not serve".into())
 }
 
-/// Whether the loss of these workers explains all that is wrong besides backups. Nodes that the cluster file lacks may be lost with them.
-fn only_lost_workers(
+/// Whether the only problem besides backups is that all pods of the cluster DNS run on one node.
+pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bool {
+    let mut assessment = assess(intent, seen);
+    assessment.problems.retain(|one| one.on != BACKUPS);
+    matches!(&assessment.problems[..], [one] if one.is_dns_on_one_node())
+        && assessment.unknown.is_empty()
+}
+
+/// Whether the loss of these workers explains a problem. Nodes that the cluster file lacks may be lost with them.
+fn follows_from_loss(
+    problem: &Problem,
     lost: &[&NodeName],
     intent: &Intent,
     seen: &Observation,
-    assessment: &Assessment,
 ) -> bool {
-    if lost.is_empty() || assessment.health != Health::Degraded {
+    if lost.is_empty() {
         return false;
     }
     let Ok(Some(api)) = seen.api() else {
@@ -95,23 +95,11 @@ fn only_lost_workers(
             .keys()
             .filter(|node| intent.spec.machine(node).is_none()),
     );
+    let subject = problem.what.split_once(": ");
+    let workload = subject.and_then(|(name, _)| workloads.get(name));
     // Each of them may have had one pod of a workload.
-    let lacks_their_pods = |problem: &Problem| {
-        let subject = problem.what.split_once(": ");
-        let workload = subject.and_then(|(name, _)| workloads.get(name));
-        workload.is_some_and(|one| one.wanted as usize <= one.ready as usize + away.len())
-    };
-    let is_explained = |problem: &Problem| {
-        problem.on == BACKUPS
-            || away.iter().any(|node| problem.on == node.as_str())
-            || lacks_their_pods(problem)
-    };
-    let hosts: Vec<Missing> = lost
-        .iter()
-        .filter_map(|node| seen.host(node).err())
-        .collect();
-    assessment.problems.iter().all(is_explained)
-        && assessment.unknown.iter().all(|one| hosts.contains(one))
+    workload.is_some_and(|one| one.wanted as usize <= one.ready as usize + away.len())
+        || away.iter().any(|node| problem.on == node.as_str())
 }
 
 /// Unreachable workers that the operator told the conversion to skip.

@@ -34,6 +34,7 @@ pub use roles::{Role, RoleHolders};
 pub use sharing::SharedAddress;
 
 const NO_SANDBOX_IMAGE: &str = "the sandbox image `pause` is missing or not pinned, and no pod starts without it: `quorate apply` restores it";
+const DNS_ON_ONE_NODE: &str = "all pods of cluster DNS run on";
 
 /// The state of the cluster, compared with its file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,7 +179,12 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
 impl Problem {
     /// Whether waiting is known not to solve it.
     pub fn is_permanent(&self) -> bool {
-        self.on == BACKUPS || self.what == NO_SANDBOX_IMAGE
+        self.on == BACKUPS || self.what == NO_SANDBOX_IMAGE || self.is_dns_on_one_node()
+    }
+
+    /// Whether it says that all pods of cluster DNS run on one node. They do not move by themselves.
+    pub fn is_dns_on_one_node(&self) -> bool {
+        self.what.starts_with(DNS_ON_ONE_NODE)
     }
 }
 
@@ -526,8 +532,7 @@ impl Judge<'_> {
         }
         match api.dns_on_one_node() {
             Ok(Some(node)) => {
-                let what =
-                    format!("all pods of cluster DNS run on {node}: `quorate apply` spreads them");
+                let what = format!("{DNS_ON_ONE_NODE} {node}: `quorate apply` spreads them");
                 self.problem("cluster", what);
             }
             Ok(None) => {}

@@ -36,7 +36,7 @@ impl Effect for state::Images {
 
 impl World {
     /// Deletes a host's images with this name, such as `pause`.
-    pub(crate) fn delete_image(&mut self, node: &NodeName, name: &str) {
+    pub fn delete_image(&mut self, node: &NodeName, name: &str) {
         let images = &mut self.machine_mut(node).disk.images;
         images.retain(|image| Image::of(image).name != name);
     }

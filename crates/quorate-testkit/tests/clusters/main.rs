@@ -18,4 +18,5 @@ mod renewing;
 mod restore;
 mod rules;
 mod runs;
+mod settling;
 mod upgrade;
