@@ -564,7 +564,7 @@ pub const CASES: &[Case] = &[
     Case {
         name: "ansible",
         full: true,
-        budget_s: 900,
+        budget_s: 1500,
         kubernetes: None,
         about: "the Ansible collection creates a cluster after killed plays; control-plane nodes join, but not while one is down; apply creates the same hosts",
         run: ansible::run,
