@@ -115,6 +115,28 @@ fn faults(
     Ok(())
 }
 
+/// The gap that is there anyway, because clients, load balancers and backends wait for a core. A failover only adds to it.
+fn without_fault(proxies: &[Proxy], table: &mut Table) {
+    let counts = &AtomicBool::new(true);
+    // The tuned HAProxy would only show its false failovers again, for seconds per response.
+    let proxies = proxies.iter().filter(|one| one.kind != Kind::HaproxyTuned);
+    for _ in 0..SOAK_FAULTS {
+        thread::scope(|scope| {
+            let watch = |&Proxy { kind, address, .. }: &Proxy| {
+                (kind, scope.spawn(move || gap_ms(address, None, counts)))
+            };
+            let gaps: Vec<_> = proxies.clone().map(watch).collect();
+            for (kind, gap) in gaps {
+                table.add(
+                    "no fault, new, ms",
+                    kind,
+                    gap.join().expect("clients do not panic"),
+                );
+            }
+        });
+    }
+}
+
 /// The longest time between two responses, until 50 have arrived after the fault. The client uses `kept` and reconnects when that breaks. Without
 /// it, each request has a new connection.
 fn gap_ms(address: SocketAddr, mut kept: Option<Client>, injected: &AtomicBool) -> f64 {
@@ -199,5 +221,6 @@ pub fn soak(lab: &mut Lab, rounds: usize, table: &mut Table) -> Result<()> {
         table.add("F5 false failovers", kind, resets.into());
     }
     drop(clients);
+    without_fault(&proxies, table);
     faults(lab, &proxies, SOAK_FAULTS, SOAK_WAIT_MAX, table)
 }
