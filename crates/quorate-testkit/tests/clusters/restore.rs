@@ -211,11 +211,6 @@ async fn a_restore_does_not_wait_for_a_lost_worker() {
     let run = apply(&shared, &intent, operator(2), Script::none()).await;
     assert_eq!(run.verdict, Some(Verdict::Done), "{}", run.text());
     shared.rest().await;
-    // Nor for other problems that time does not solve.
-    shared.change(|world| {
-        world.delete_image(&node("w-1"), "pause");
-        world.kube_mut(&node("cp-1")).unwrap().dns_on = Some(node("cp-1"));
-    });
     let (seams, _handle) = shared.operator(operator(3), Script::none());
     let mut reasons = Vec::new();
     let mut report = |reason: &str| reasons.push(reason.to_owned());
@@ -223,6 +218,13 @@ async fn a_restore_does_not_wait_for_a_lost_worker() {
     let judged = assess(&intent, &seen);
     assert_eq!(judged.health, Health::Degraded, "{judged:?}");
     assert!(reasons.is_empty(), "{reasons:?}: {judged:?}");
+
+    // Nor together with other problems that time does not solve.
+    shared.change(|world| {
+        world.delete_image(&node("w-1"), "pause");
+        world.kube_mut(&node("cp-1")).unwrap().dns_on = Some(node("cp-1"));
+    });
+    settle(&seams, &intent, &mut |reason| panic!("waits: {reason}")).await;
 }
 
 #[tokio::test(start_paused = true)]
