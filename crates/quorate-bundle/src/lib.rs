@@ -21,7 +21,7 @@ mod sources;
 mod verify;
 mod version;
 
-pub use build::{BuildError, BuildReport, BuildRequest, build};
+pub use build::{BuildError, BuildReport, BuildRequest, Prebuilt, build};
 pub use bundle::{Bundle, BundleError, BundleImage, Summary, list, show};
 pub use digest::{DigestError, Sha256};
 pub use fetch::{FetchError, FetchReport, FetchRequest, fetch};

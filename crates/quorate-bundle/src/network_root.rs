@@ -209,34 +209,12 @@ impl NetworkRoot {
         let files = gathering.files;
 
         let mut tree = Tree::default();
-        for (link, target) in [
-            ("bin", "usr/bin"),
-            ("sbin", "usr/sbin"),
-            ("lib", "usr/lib"),
-            ("lib64", "usr/lib64"),
-        ] {
-            tree.put(link, Entry::Link(target.to_owned()));
-        }
+        put_files(&mut tree, &files);
         tree.put("tmp", Entry::Folder { mode: 0o1777 });
         tree.put("run", Entry::Folder { mode: 0o755 });
         tree.put("etc/protocols", Entry::Text(PROTOCOLS));
         tree.put("etc/passwd", Entry::Text("root:x:0:0:root:/:/bin/sh\n"));
         tree.put("etc/group", Entry::Text("root:x:0:\n"));
-        for (path, from) in &files {
-            let mode = if path.contains("/bin/") || path.contains("/sbin/") || path.contains("/ld-")
-            {
-                0o755
-            } else {
-                0o644
-            };
-            tree.put(
-                path,
-                Entry::File {
-                    from: from.clone(),
-                    mode,
-                },
-            );
-        }
         for (path, program) in links {
             tree.put(&path, Entry::Link(program.to_owned()));
         }
@@ -263,6 +241,40 @@ impl NetworkRoot {
     }
 }
 
+/// Adds the loader and the libraries that a program needs from a Debian root to its image.
+///
+/// # Errors
+/// If the program or one of these files cannot be read, or is for another processor.
+pub(crate) fn add_libraries(
+    tree: &mut Tree,
+    program: &Path,
+    root: &Path,
+    arch: Arch,
+) -> Result<(), NetworkRootError> {
+    let mut gathering = Gathering {
+        root: Root(root),
+        arch,
+        files: BTreeMap::new(),
+    };
+    for path in gathering.needs(program, &program.to_string_lossy())? {
+        gathering.add(path)?;
+    }
+    put_files(tree, &gathering.files);
+    Ok(())
+}
+
+/// Adds gathered files below `usr`, and the links through which programs find them there.
+fn put_files(tree: &mut Tree, files: &BTreeMap<String, PathBuf>) {
+    for link in ["bin", "sbin", "lib", "lib64"] {
+        tree.put(link, Entry::Link(format!("usr/{link}")));
+    }
+    for (path, from) in files {
+        let runs = path.contains("/bin/") || path.contains("/sbin/") || path.contains("/ld-");
+        let (from, mode) = (from.clone(), if runs { 0o755 } else { 0o644 });
+        tree.put(path, Entry::File { from, mode });
+    }
+}
+
 struct Gathering<'a> {
     root: Root<'a>,
     arch: Arch,
@@ -283,24 +295,26 @@ impl Gathering<'_> {
                 .root
                 .resolve(&path)
                 .map_err(|err| read_error(&self.root.0.join(&path), err))?;
-            let bytes = fs::read(&from).map_err(|err| read_error(&from, err))?;
-            let needs = Needs::of(&bytes).map_err(|err| read_error(&from, err))?;
-            if arch_of(&bytes) != Some(self.arch) {
-                let (file, arch) = (from, self.arch);
-                return Err(NetworkRootError::OtherArch { file, arch });
-            }
+            todo.extend(self.needs(&from, &path)?);
             self.files.insert(in_image, from);
-            todo.extend(
-                needs
-                    .loader
-                    .iter()
-                    .map(|loader| loader.trim_start_matches('/').to_owned()),
-            );
-            for library in &needs.libraries {
-                todo.push(self.library(library, &needs.folders, &path)?);
-            }
         }
         Ok(())
+    }
+
+    /// The paths in the root of a file's loader and libraries. Errors call the file `name`.
+    fn needs(&self, file: &Path, name: &str) -> Result<Vec<String>, NetworkRootError> {
+        let bytes = fs::read(file).map_err(|err| read_error(file, err))?;
+        let needs = Needs::of(&bytes).map_err(|err| read_error(file, err))?;
+        if arch_of(&bytes) != Some(self.arch) {
+            let (file, arch) = (file.to_owned(), self.arch);
+            return Err(NetworkRootError::OtherArch { file, arch });
+        }
+        let loader = needs.loader.iter();
+        let libraries = needs.libraries.iter();
+        loader
+            .map(|loader| Ok(loader.trim_start_matches('/').to_owned()))
+            .chain(libraries.map(|library| self.library(library, &needs.folders, name)))
+            .collect()
     }
 
     fn library(

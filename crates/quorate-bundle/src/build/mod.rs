@@ -44,6 +44,21 @@ pub struct BuildRequest<'a> {
     pub root: Option<&'a Path>,
     /// The Go toolchain to use.
     pub toolchain: Toolchain,
+    /// Programs that were compiled elsewhere, and take the place of a component's build.
+    pub prebuilt: &'a [Prebuilt<'a>],
+}
+
+/// The programs of one component, compiled elsewhere. The caller vouches for their version.
+#[derive(Debug, Clone)]
+pub struct Prebuilt<'a> {
+    /// The name of the component, such as `kubernetes`.
+    pub component: &'a str,
+    /// Its version as in its Go module, such as `v1.34.3`.
+    pub version: &'a str,
+    /// Where the programs come from, for the manifest.
+    pub origin: &'a str,
+    /// The directory with all programs of the component. Their images get the loader and libraries of the Debian root.
+    pub programs: &'a Path,
 }
 
 /// The result of [`build`].
@@ -85,15 +100,13 @@ pub(crate) fn build_components(
         .iter()
         .map(|component| Source::find(request, component))
         .collect::<Result<Vec<_>, BuildError>>()?;
+    let root = request.root.unwrap_or(Path::new("/"));
     let network = match components
         .iter()
         .flat_map(|component| &component.images)
         .any(|image| image.network)
     {
-        true => Some(NetworkRoot::read(
-            request.root.unwrap_or(Path::new("/")),
-            arch,
-        )?),
+        true => Some(NetworkRoot::read(root, arch)?),
         false => None,
     };
     let pin = request.sources.join("toolchain");
@@ -116,6 +129,7 @@ pub(crate) fn build_components(
             source,
             arch,
             go: &go,
+            root,
             network: network.as_ref(),
             folder: &folder,
         };

@@ -16,6 +16,8 @@ pub(super) struct Source<'a> {
     pub(super) version: String,
     /// `module@version`, and the checksum of the module's content.
     pub(super) origin: String,
+    /// Whether `dir` has the finished programs instead of a Go module.
+    pub(super) is_prebuilt: bool,
 }
 
 impl<'a> Source<'a> {
@@ -23,6 +25,16 @@ impl<'a> Source<'a> {
         request: &BuildRequest<'_>,
         component: &'a Component,
     ) -> Result<Self, BuildError> {
+        let mut prebuilt = request.prebuilt.iter();
+        if let Some(prebuilt) = prebuilt.find(|one| one.component == component.name) {
+            return Ok(Self {
+                component,
+                dir: prebuilt.programs.to_owned(),
+                version: prebuilt.version.to_owned(),
+                origin: prebuilt.origin.to_owned(),
+                is_prebuilt: true,
+            });
+        }
         let dir = [request.kubernetes.to_string(), request.kubernetes.line()]
             .map(|version| {
                 request
@@ -46,6 +58,7 @@ impl<'a> Source<'a> {
                 dir,
                 version,
                 origin: format!("bundle/{}", component.name),
+                is_prebuilt: false,
             });
         };
         let version = go_mod::required(&go_mod, module).ok_or(BuildError::NoVersion {
@@ -69,7 +82,17 @@ impl<'a> Source<'a> {
             dir,
             origin: format!("{module}@{version}{sum}"),
             version,
+            is_prebuilt: false,
         })
+    }
+
+    /// The files of its directory that the component is made from.
+    pub(super) fn files(&self) -> Result<Vec<String>, FolderError> {
+        if !self.is_prebuilt {
+            return files_under(&self.dir);
+        }
+        let programs = self.component.programs.iter();
+        Ok(programs.map(|program| program.name.to_owned()).collect())
     }
 
     pub(super) fn reference(&self, image: &ImageRecipe) -> String {

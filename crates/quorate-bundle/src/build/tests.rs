@@ -94,6 +94,7 @@ impl Place {
             arch: None,
             root: None,
             toolchain: Toolchain::Installed,
+            prebuilt: &[],
         };
         let mut told = Vec::new();
         let report = build_components(&request, &[hello()], &mut |progress| told.push(progress))?;
@@ -218,6 +219,53 @@ fn a_compile_error_is_shown_and_leaves_what_was_there() {
 }
 
 #[test]
+fn a_prebuilt_program_gets_its_loader_and_libraries() {
+    if !go_is_there() {
+        return;
+    }
+    let place = Place::new();
+    let programs = place.dir.path().join("programs");
+    fs::create_dir(&programs).unwrap();
+    let (sources, out) = (place.dir.path().join("sources"), place.out());
+    let request = BuildRequest {
+        kubernetes: "1.35.4".parse().unwrap(),
+        sources: &sources,
+        out: &out,
+        cache: None,
+        arch: None,
+        root: None,
+        toolchain: Toolchain::Installed,
+        prebuilt: &[Prebuilt {
+            component: "hello",
+            version: "v2",
+            origin: "a package",
+            programs: &programs,
+        }],
+    };
+    let build = || build_components(&request, &[hello()], &mut |_| {});
+    let missing = chain(&build().unwrap_err());
+    assert!(missing.contains("programs/hello"), "{missing}");
+
+    for (program, outcome) in [
+        ("/bin/true", Outcome::Built),
+        ("/bin/true", Outcome::Unchanged),
+        ("/bin/false", Outcome::Built),
+    ] {
+        fs::copy(program, programs.join("hello")).unwrap();
+        assert_eq!(build().unwrap().components[0].1, outcome, "{program}");
+        assert!(fs::read(out.join("bin/hello")).unwrap() == fs::read(program).unwrap());
+    }
+    assert_eq!(verify(&out, &mut |_| {}).unwrap(), []);
+    let manifest = fs::read_to_string(out.join("manifest.json")).unwrap();
+    assert!(manifest.contains("a package") && manifest.contains("pause:v2"));
+    // The layer is not compressed, and the name in a header ends with a zero.
+    let image = fs::read(out.join("images/pause.tar")).unwrap();
+    let triplet = Arch::here().unwrap().triplet();
+    let library = format!("usr/lib/{triplet}/libc.so.6\0");
+    assert!(String::from_utf8_lossy(&image).contains(&library));
+}
+
+#[test]
 fn wrong_sources_are_named_before_anything_is_built() {
     let dir = tempfile::tempdir().unwrap();
     let request = |kubernetes: &str| BuildRequest {
@@ -228,6 +276,7 @@ fn wrong_sources_are_named_before_anything_is_built() {
         arch: None,
         root: None,
         toolchain: Toolchain::Pinned,
+        prebuilt: &[],
     };
     let err = build(&request("1.35.4"), &mut |_| {}).unwrap_err();
     assert!(
@@ -283,6 +332,7 @@ fn the_repository_has_sources_of_every_known_minor() {
             arch: None,
             root: None,
             toolchain: Toolchain::Pinned,
+            prebuilt: &[],
         };
         let tags = kubernetes.kubeadm_tags().unwrap();
         for component in components(kubernetes, tags) {

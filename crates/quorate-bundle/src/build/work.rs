@@ -11,7 +11,7 @@ use crate::folder::{Folder, at};
 use crate::go::{Go, GoBuild};
 use crate::image::{Entry, Image, Tree};
 use crate::manifest::{FileEntry, ImageRole, Role};
-use crate::network_root::NetworkRoot;
+use crate::network_root::{NetworkRoot, add_libraries};
 use crate::version::Arch;
 
 /// The version of the build process. Increase it when this program creates different bytes from the same inputs, so that old files are not reused.
@@ -25,6 +25,8 @@ pub(super) struct Work<'a> {
     pub(super) source: &'a Source<'a>,
     pub(super) arch: Arch,
     pub(super) go: &'a Go,
+    /// The Debian root.
+    pub(super) root: &'a Path,
     pub(super) network: Option<&'a NetworkRoot>,
     pub(super) folder: &'a Folder,
 }
@@ -38,7 +40,7 @@ impl Work<'_> {
         inputs.add("version", &self.source.version);
         inputs.add("toolchain", &self.go.version);
         inputs.add("arch", self.arch.name());
-        for file in files_under(&self.source.dir)? {
+        for file in self.source.files()? {
             let content = hash_file(&self.source.dir.join(&file), &mut |_| {});
             let content = content.map_err(at("read", &self.source.dir.join(&file)))?;
             inputs.add(&file, content.sha256.to_string());
@@ -67,30 +69,14 @@ impl Work<'_> {
 
     pub(super) fn make(&self, inputs: Sha256) -> Result<Vec<FileEntry>, BuildError> {
         let (component, folder) = (self.source.component, self.folder);
-        let failed = |err| BuildError::Go {
-            component: component.name,
-            err,
-        };
         let scratch = folder.scratch()?;
-        let module = scratch.path().join("module");
         let programs = scratch.path().join("programs");
-        copy(&self.source.dir, &module)?;
         fs::create_dir(&programs).map_err(at("create", &programs))?;
-        self.check_constants(&module)?;
-        self.replace_folders(&module)?;
-        let linker_flags = self.source.linker_flags();
-        let go_build = GoBuild {
-            tags: component.tags,
-            linker_flags: &linker_flags,
-            packages: component
-                .programs
-                .iter()
-                .map(|program| program.package)
-                .collect(),
+        let how = if self.source.is_prebuilt {
+            self.copy_programs(&programs)?
+        } else {
+            self.compile(&scratch.path().join("module"), &programs)?
         };
-        self.go
-            .build(&module, &programs, &go_build)
-            .map_err(failed)?;
 
         let mut entries = Vec::new();
         let entry = |path, role, content: Content, built| FileEntry {
@@ -106,7 +92,7 @@ impl Work<'_> {
         };
         for recipe in &component.images {
             let reference = self.source.reference(recipe);
-            let image = self.image(recipe, &reference, &programs);
+            let image = self.image(recipe, &reference, &programs)?;
             let content = folder.write(&recipe.role.path(), false, |out| {
                 image.write(out).map(|(_, content)| content)
             })?;
@@ -115,7 +101,7 @@ impl Work<'_> {
             } else {
                 ""
             };
-            let built = format!("one layer: {}{tools}", go_build.describe());
+            let built = format!("one layer: {how}{tools}");
             entries.push(FileEntry {
                 image: Some(reference),
                 ..entry(recipe.role.path(), Role::Image, content, built)
@@ -128,12 +114,7 @@ impl Work<'_> {
             let from = programs.join(program.name);
             let content = hash_file(&from, &mut |_| {}).map_err(at("read", &from))?;
             folder.take(&from, &path(place, program.name), role.runs())?;
-            entries.push(entry(
-                path(place, program.name),
-                role,
-                content,
-                go_build.describe(),
-            ));
+            entries.push(entry(path(place, program.name), role, content, how.clone()));
         }
         for addon in &component.addons {
             let from = self.source.dir.join(addon.file);
@@ -156,6 +137,40 @@ impl Work<'_> {
         Ok(entries)
     }
 
+    /// Compiles the programs in a copy of the component's module. Returns the command.
+    fn compile(&self, module: &Path, programs: &Path) -> Result<String, BuildError> {
+        let component = self.source.component;
+        copy(&self.source.dir, module)?;
+        self.check_constants(module)?;
+        self.replace_folders(module)?;
+        let linker_flags = self.source.linker_flags();
+        let go_build = GoBuild {
+            tags: component.tags,
+            linker_flags: &linker_flags,
+            packages: component
+                .programs
+                .iter()
+                .map(|program| program.package)
+                .collect(),
+        };
+        self.go
+            .build(module, programs, &go_build)
+            .map_err(|err| BuildError::Go {
+                component: component.name,
+                err,
+            })?;
+        Ok(go_build.describe())
+    }
+
+    /// Like [`Self::compile`], for prebuilt programs.
+    fn copy_programs(&self, programs: &Path) -> Result<String, BuildError> {
+        for name in self.source.files()? {
+            let from = self.source.dir.join(&name);
+            fs::copy(&from, programs.join(name)).map_err(at("copy", &from))?;
+        }
+        Ok("prebuilt".to_owned())
+    }
+
     fn reference_of(&self, role: ImageRole) -> String {
         let mut images = self.source.component.images.iter();
         let recipe = images
@@ -164,12 +179,21 @@ impl Work<'_> {
         self.source.reference(recipe)
     }
 
-    fn image(&self, recipe: &ImageRecipe, reference: &str, programs: &Path) -> Image {
+    fn image(
+        &self,
+        recipe: &ImageRecipe,
+        reference: &str,
+        programs: &Path,
+    ) -> Result<Image, BuildError> {
         let mut tree = match (recipe.network, self.network) {
             (true, Some(root)) => root.tree.clone(),
             _ => Tree::default(),
         };
         for (program, place) in &recipe.programs {
+            // Programs that are compiled here are static. The network images have a C library anyway.
+            if self.source.is_prebuilt && !recipe.network {
+                add_libraries(&mut tree, &programs.join(program), self.root, self.arch)?;
+            }
             tree.put(
                 place,
                 Entry::File {
@@ -183,12 +207,12 @@ impl Work<'_> {
             .first()
             .map(|(_, place)| format!("/{place}"))
             .unwrap_or_default();
-        Image {
+        Ok(Image {
             reference: reference.to_owned(),
             arch: self.arch,
             entrypoint,
             tree,
-        }
+        })
     }
 
     /// Compares this program's table with the source that will be compiled.

@@ -183,6 +183,7 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
         } else {
             Toolchain::Pinned
         },
+        prebuilt: &[],
     };
     let mut parts = Parts::new(console);
     let built = build(&request, &mut |progress: Progress| parts.show(&progress));
