@@ -40,10 +40,12 @@ const ARROWS: &[(&str, &[&str])] = &[
             "quorate-tls",
         ],
     ),
+    ("quorate-exec", &["quorate-plan"]),
     (
-        "quorate-exec",
+        "quorate-providers",
         &[
             "quorate-plan",
+            "quorate-exec",
             "quorate-backup",
             "quorate-local",
             "quorate-aws",
@@ -59,16 +61,15 @@ const ARROWS: &[(&str, &[&str])] = &[
             "quorate-kube",
         ],
     ),
-    (
-        "quorate-testkit",
-        &["quorate-plan", "quorate-exec", "quorate-node"],
-    ),
+    // The model is built with a profile of its own, so each dependency is compiled once more.
+    ("quorate-testkit", &["quorate-plan", "quorate-exec"]),
     (
         "quorate",
         &[
             "quorate-plan",
             "quorate-backup",
             "quorate-exec",
+            "quorate-providers",
             "quorate-node",
             "quorate-lb",
             "quorate-bundle",
@@ -79,10 +80,11 @@ const ARROWS: &[(&str, &[&str])] = &[
             "quorate-infra",
         ],
     ),
-    // Live cases start with unmodified hosts, and check the results with independent tools. The model checks their journals.
+    // Live tests start with unmodified hosts, and check the results with independent tools. The model checks their journals.
     (
         "quorate-live",
         &[
+            "quorate-bundle",
             "quorate-drill",
             "quorate-kube",
             "quorate-local",

@@ -1,15 +1,13 @@
 //! Executes a plan: observes the cluster, checks the guards, acts on the hosts, observes again, and reports events.
 //!
-//! Start at [`operation`], and at [`run()`] for a single plan. [`Hosts`] and [`Infra`] are the interfaces to the outside. This crate implements
-//! them over SSH, the testkit in memory.
+//! Start at [`operation`], and at [`run()`] for a single plan. [`Hosts`] and [`Infra`] are the interfaces to the outside. `quorate-providers`
+//! implements them for real machines, the testkit in memory.
 
 pub mod decisions;
 pub mod fence;
 pub mod identity;
 mod image_supply;
 pub mod journal;
-pub mod machines;
-pub mod nlb;
 pub mod observe;
 pub mod operation;
 mod overload;
@@ -20,7 +18,6 @@ mod run;
 pub mod seam;
 mod settle;
 mod side_by_side;
-pub mod ssh;
 mod stage;
 pub mod stop;
 mod target;
@@ -29,15 +26,9 @@ mod write_hold;
 
 pub use image_supply::check_images;
 pub use journal::{Journal, JournalError, Recorder};
-pub use machines::{LocalMachines, Machines};
-pub use nlb::Nlb;
 pub use observe::{consider, etcd_devices, look_for, observe};
 pub use run::run;
 pub use seam::{Environment, HostError, Hosts, Infra, InfraError, Look, Ticket};
 pub use settle::settle;
-pub use side_by_side::HOSTS_AT_ONCE;
-pub use ssh::{
-    Backups, Control, HostKeys, NodeBinary, RestoreSource, SshAccess, SshFailure, SshHosts,
-    SshSettings, Way, host_keys,
-};
+pub use side_by_side::{HOSTS_AT_ONCE, side_by_side};
 pub use stop::{Stop, StopSignal};

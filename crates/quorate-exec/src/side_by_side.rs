@@ -1,5 +1,5 @@
 //! Limits the number of hosts that are processed in parallel. Each host has its own `ssh` process. All connections share the operator's uplink.
-//! `ssh/login.rs` has a lower limit for logins.
+//! `ssh/login.rs` in `quorate-providers` has a lower limit for logins.
 
 use futures_util::{StreamExt as _, future::join_all, stream};
 
@@ -7,9 +7,7 @@ use futures_util::{StreamExt as _, future::join_all, stream};
 pub const HOSTS_AT_ONCE: usize = 16;
 
 /// Runs all futures, at most [`HOSTS_AT_ONCE`] in parallel. They start in the given order, and the results have the same order.
-pub(crate) async fn side_by_side<T>(
-    work: impl IntoIterator<Item = impl Future<Output = T>>,
-) -> Vec<T> {
+pub async fn side_by_side<T>(work: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let work: Vec<_> = work.into_iter().collect();
     if work.len() <= HOSTS_AT_ONCE {
         return join_all(work).await;

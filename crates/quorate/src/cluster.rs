@@ -11,7 +11,6 @@ use std::{
 use quorate_backup::keys::{self, Identities};
 use quorate_base::file;
 use quorate_bundle::{Arch, Bundle};
-use quorate_exec::{Backups, Control, NodeBinary, RestoreSource};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
     Acceptance, Goal, Intent, Observation, Spec,
@@ -19,6 +18,7 @@ use quorate_plan::{
     intent::BundleRef,
     spec::{self, Cni, Inventory},
 };
+use quorate_providers::{Backups, Control, NodeBinary, RestoreSource};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

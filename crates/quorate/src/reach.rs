@@ -9,16 +9,16 @@ use std::{
 
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
-use quorate_exec::{
-    Control, Environment, Hosts, Infra, LocalMachines, Machines, Nlb, SshAccess, SshHosts,
-    SshSettings, Way, etcd_devices, look_for,
-};
+use quorate_exec::{Environment, Hosts, Infra, etcd_devices, look_for};
 use quorate_infra::terraform_cli;
 use quorate_local::Local;
 use quorate_plan::{
     Acceptance, Goal, Intent, NodeName,
     spec::{Inventory, Machine, Provider},
     wire::BackupOrder,
+};
+use quorate_providers::{
+    Control, LocalMachines, Machines, Nlb, SshAccess, SshHosts, SshSettings, Way,
 };
 
 use crate::{

@@ -12,7 +12,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use quorate_base::file;
-use quorate_exec::{Control, SshAccess, SshFailure};
+use quorate_providers::{Control, SshAccess, SshFailure};
 use zeroize::Zeroizing;
 
 use crate::{

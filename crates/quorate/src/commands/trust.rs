@@ -10,8 +10,8 @@ use base64::{
 use clap::Args;
 use quorate_base::file;
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_exec::{Control, HostKeys, host_keys};
 use quorate_plan::{NodeName, spec::Provider};
+use quorate_providers::{Control, HostKeys, host_keys};
 
 use crate::{
     args::FileArgument,

@@ -13,9 +13,9 @@ use quorate_backup::{
     keys::Identities,
 };
 use quorate_base::escape;
-use quorate_exec::RestoreSource;
 use quorate_node::{BackupContents, SecretsCheck};
 use quorate_plan::backup::BackupDescription;
+use quorate_providers::RestoreSource;
 use serde::Serialize;
 use zeroize::Zeroizing;
 

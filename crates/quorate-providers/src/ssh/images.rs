@@ -10,6 +10,7 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_base::escape;
+use quorate_exec::HostError;
 use quorate_plan::{
     Missing, NodeName, Seen,
     wire::{Answer, Call, ImageQuestion},
@@ -26,7 +27,6 @@ use super::{
     failure::SshFailure,
     transfer_error,
 };
-use crate::seam::HostError;
 
 /// Time limit for pulling one image. The host's own limit is shorter.
 const PULL_MAX: Duration = Duration::from_secs(660);

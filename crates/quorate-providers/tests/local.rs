@@ -4,11 +4,10 @@ use std::{net::IpAddr, panic::AssertUnwindSafe, path::Path};
 
 use futures_util::FutureExt as _;
 
-use quorate_exec::{
-    Control, Environment, Infra as _, LocalMachines, Machines, SshHosts, SshSettings,
-};
+use quorate_exec::{Environment, Infra as _};
 use quorate_local::Local;
 use quorate_plan::{InfraState, Intent, NodeName, Seen, observation::Power};
+use quorate_providers::{Control, LocalMachines, Machines, SshHosts, SshSettings};
 
 /// An intent with one control-plane node and one load balancer host.
 fn intent(cluster: &str) -> Intent {
@@ -42,7 +41,7 @@ fn power(seen: &Seen<quorate_plan::observation::InfraView>) -> Power {
     }
 }
 
-async fn on_host(control: &Control, way: &quorate_exec::Way, script: &str) -> String {
+async fn on_host(control: &Control, way: &quorate_providers::Way, script: &str) -> String {
     let access = way.look().expect("the host exists");
     let args = control.shell(&access, script).expect("arguments");
     let output = tokio::process::Command::new(&control.program)
@@ -166,7 +165,7 @@ async fn whole_life(local: &Local, intent: &Intent, dir: &Path) {
         SshHosts::new(
             SshSettings {
                 control: control.clone(),
-                binary: quorate_exec::NodeBinary::open(Path::new("/proc/self/exe"))
+                binary: quorate_providers::NodeBinary::open(Path::new("/proc/self/exe"))
                     .expect("this program"),
                 backups: None,
                 bundle: None,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::escape;
+use quorate_exec::{HostError, Hosts, Ticket};
 use quorate_plan::{
     Claim, Ensure, Fence, HostState, MemberId, Missing, NodeName, Request, Sealed, SecretTransfer,
     Seen,
@@ -17,7 +18,6 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     Handled, Purpose, REPORT_MAX, SshHosts, failed, host_error, send::LocalBundle, transfer_error,
 };
-use crate::seam::{HostError, Hosts, Ticket};
 
 /// Time limit for a request that needs no work on the host.
 const QUESTION_MAX: Duration = Duration::from_secs(30);
@@ -109,7 +109,7 @@ impl Hosts for SshHosts {
     }
 
     async fn ticket(&self, on: &NodeName, ensure: &HostState) -> Result<Ticket, HostError> {
-        let mut progress = |line| tracing::debug!(%on, "{line}");
+        let mut progress = |line| tracing::debug!(target: super::LOG_TARGET, %on, "{line}");
         self.deliver(on, ensure, &mut progress).await?;
         // A ticket is valid for minutes, and downloading a backup may take longer.
         let receipt = self.fetch(on, ensure, &mut progress).await?;

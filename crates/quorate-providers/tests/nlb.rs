@@ -13,12 +13,13 @@ mod services;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_exec::{Infra as _, Machines, Nlb};
+use quorate_exec::Infra as _;
 use quorate_plan::{
     InfraState, NodeName, Seen, Spec,
     observation::Target,
     spec::{self, Inventory, Listed, TargetGroup},
 };
+use quorate_providers::{Machines, Nlb};
 
 use crate::{
     fake::Fault,

@@ -2,7 +2,7 @@
 
 use std::{os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
-use quorate_exec::{Control, HostKeys, SshAccess, SshFailure, host_keys};
+use quorate_providers::{Control, HostKeys, SshAccess, SshFailure, host_keys};
 
 use crate::sshd::{Sshd, new_key};
 

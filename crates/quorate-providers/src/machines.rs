@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorate_base::escape::{self, chain};
+use quorate_exec::{Infra, InfraError};
 use quorate_local::{Bind, Cluster, ClusterSpec, HostSpec, Local, Opening, System, Transport};
 use quorate_plan::{
     InfraState, Intent, Missing, NodeName, Seen,
@@ -20,7 +21,6 @@ use tokio::sync::OnceCell;
 
 use crate::{
     nlb::Nlb,
-    seam::{Infra, InfraError},
     ssh::{SshAccess, Way},
 };
 

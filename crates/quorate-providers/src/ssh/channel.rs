@@ -319,6 +319,6 @@ pub(super) async fn end_shared(control: &Control, way: &Way) {
         .kill_on_drop(true)
         .status();
     if timeout(END_MAX, ended).await.is_err() {
-        tracing::debug!(address = %access.address, "the shared connection did not end");
+        tracing::debug!(target: super::LOG_TARGET, address = %access.address, "the shared connection did not end");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{path::Path, process::Stdio, time::Duration};
 
+use quorate_exec::side_by_side;
 use tokio::{process::Command, time::timeout};
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     failure::{SshFailure, is_closed_early},
     login,
 };
-use crate::side_by_side::side_by_side;
 
 /// Time limit for one connection, including those through jump hosts.
 const CONNECTION_MAX: Duration = Duration::from_secs(30);

@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, path::Path, time::Instant};
 
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_exec::{Backups, HostError, NodeBinary};
+use quorate_exec::HostError;
 use quorate_plan::{HostState, state};
+use quorate_providers::{Backups, NodeBinary};
 
 use crate::{Rig, known, node, own_program, serve, why};
 

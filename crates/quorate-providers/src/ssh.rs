@@ -29,6 +29,7 @@ use std::{
 };
 
 use quorate_base::escape;
+use quorate_exec::{HostError, side_by_side};
 use quorate_plan::{
     NodeName,
     observation::Look,
@@ -37,7 +38,6 @@ use quorate_plan::{
 };
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{seam::HostError, side_by_side::side_by_side};
 use channel::{Channel, Opened, end_shared};
 use silence::Silence;
 
@@ -47,6 +47,9 @@ pub use command::{Control, SetupError, SshAccess};
 pub use failure::SshFailure;
 pub use fetch::Backups;
 pub use host_keys::{HostKeys, host_keys};
+
+/// `--log quorate_exec=debug` shows everything about a run, also what happens on its channels.
+const LOG_TARGET: &str = "quorate_exec::ssh";
 
 /// Time limit for the observation of a host, including the connection. The host's own queries of etcd and the API have shorter limits.
 const REPORT_MAX: Duration = Duration::from_secs(50);
@@ -62,9 +65,9 @@ pub struct SshSettings {
     pub bundle: Option<PathBuf>,
     /// Where to store backups of hosts. `None`: backups are not downloaded, and a host whose backup is required reports that.
     pub backups: Option<Backups>,
-    /// What hosts have to observe, see [`crate::look_for`].
+    /// What hosts have to observe, see [`quorate_exec::look_for`].
     pub look: Look,
-    /// The block devices for etcd of single hosts, see [`crate::etcd_devices`].
+    /// The block devices for etcd of single hosts, see [`quorate_exec::etcd_devices`].
     pub etcd_devices: BTreeMap<NodeName, EtcdDevice>,
 }
 
@@ -244,7 +247,9 @@ impl SshHosts {
         if let Some(mut channel) = slot.take() {
             match channel.ask(call).await {
                 Ok(()) => return Self::hear(channel, &mut slot, on_answer).await,
-                Err(failure) => tracing::debug!(%node, %failure, "an idle channel was closed"),
+                Err(failure) => {
+                    tracing::debug!(target: LOG_TARGET, %node, %failure, "an idle channel was closed")
+                }
             }
         }
         if let Purpose::ActAsBefore = purpose {

@@ -15,13 +15,12 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use quorate_exec::{
-    Control, HostError, Hosts as _, Look, NodeBinary, SshAccess, SshHosts, SshSettings,
-};
+use quorate_exec::{HostError, Hosts as _, Look};
 use quorate_plan::{
     Change, Claim, Fence, HostState, NodeName, Observation, Operator, Request, Sealed,
     SecretTransfer, Seen, health::SILENT_LOOKS_MIN, observation::HostReport, state,
 };
+use quorate_providers::{Control, NodeBinary, SshAccess, SshHosts, SshSettings};
 use sshd::Sshd;
 
 /// The test cases by name.

@@ -1,16 +1,17 @@
 //! Control-plane nodes as targets of an AWS Network Load Balancer: reads their health, and registers and deregisters them. Start at [`Nlb`].
 //!
-//! `target.rs` decides beforehand whether a request is permitted. Each call here is a query or sets an end state.
+//! `target.rs` in `quorate-exec` decides beforehand whether a request is permitted. Each call here is a query or sets an end state.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_aws::{Arn, Aws, Options, TargetHealth, TargetState};
 use quorate_base::escape::{self, chain};
+use quorate_exec::InfraError;
 use quorate_plan::{
     InfraState, Missing, NodeName, Seen, Spec, observation::Target, spec::BalancerSpec,
 };
 
-use crate::{machines::given, seam::InfraError};
+use crate::machines::given;
 
 /// Time limit of a health query, including retries after throttling. Hosts are observed in parallel.
 const LOOK_MAX: Duration = Duration::from_secs(15);
