@@ -1,11 +1,10 @@
 //! An alarm of etcd holds back every change except the removal of the member that it is about.
 
-mod seeing;
-
 use std::collections::BTreeSet;
 
 use quorate_plan::{Change, HostState, MemberId, Observation, Quorum, Seen, permit, state};
-use seeing::{id, node, seen};
+
+use crate::seeing::{id, node, seen};
 
 fn remove(name: &str, next: Option<&str>) -> Change {
     Change::RemoveMember {

@@ -1,7 +1,5 @@
 //! Which hosts may bootstrap a cluster.
 
-mod seeing;
-
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
@@ -9,7 +7,8 @@ use quorate_plan::{
     observation::{Bootstrap, EtcdData, HostFacts, Manifest, MemberMark, Pki},
     permit,
 };
-use seeing::{empty, id, node, seen};
+
+use crate::seeing::{empty, id, node, seen};
 
 /// The decision about a bootstrap on a, b and c.
 fn says(seen: &Observation) -> String {

@@ -1,10 +1,6 @@
 //! The cluster file as users write it. Every invalid file in `bad/` results in exactly the text beside it, valid ones result in the expected spec,
 //! and no text makes the parser panic. `QUORATE_BLESS=1` writes the texts again; review the difference before you commit it.
 
-mod files;
-#[path = "files/mutated.rs"]
-mod mutated;
-
 use std::{fs, path::Path};
 
 use quorate_plan::{
@@ -16,7 +12,7 @@ use quorate_plan::{
     },
 };
 
-use files::{LOCAL, SSH, good};
+use crate::files::{LOCAL, SSH, good};
 
 #[test]
 fn bad_files_say_what_is_wrong() {

@@ -1,7 +1,5 @@
 //! Reusing the etcd disk of an earlier machine.
 
-mod seeing;
-
 use std::collections::BTreeSet;
 
 use quorate_plan::{
@@ -10,7 +8,8 @@ use quorate_plan::{
     spec::EtcdDevice,
     state,
 };
-use seeing::{node, peer, seen};
+
+use crate::seeing::{node, peer, seen};
 
 fn asked(request: Request, there: &Observation) -> String {
     match admit(request, &Fencing::default(), there) {

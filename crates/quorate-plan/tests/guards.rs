@@ -1,7 +1,5 @@
 //! Guards as tables: what is observed, which change is planned, and what the guard decides.
 
-mod seeing;
-
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
@@ -9,7 +7,8 @@ use quorate_plan::{
     observation::{ApiView, Bootstrap, EtcdData, Fencing, MemberMark},
     permit, state,
 };
-use seeing::{empty, id, node, peer, ready_api, seen};
+
+use crate::seeing::{empty, id, node, peer, ready_api, seen};
 
 fn change(text: &str) -> Change {
     let (verb, names) = text.split_once(' ').expect("a verb and names");

@@ -1,7 +1,5 @@
 //! The independent check of plans: correct plans pass, and each kind of error is found.
 
-mod seeing;
-
 use std::collections::BTreeSet;
 
 use quorate_plan::{
@@ -12,7 +10,8 @@ use quorate_plan::{
     observation::{Bootstrap, Cgroup, EndpointName, MachineKind},
     state,
 };
-use seeing::{id, node, peer, seen};
+
+use crate::seeing::{id, node, peer, seen};
 
 fn settings() -> ClusterSettings {
     ClusterSettings {

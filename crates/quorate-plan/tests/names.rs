@@ -1,8 +1,6 @@
 //! Hosts in a cluster file have the names that Kubernetes gives its nodes, and there may be as many as Kubernetes supports.
 
-mod files;
-
-use files::{LOCAL, SSH, good};
+use crate::files::{LOCAL, SSH, good};
 use quorate_plan::{diagnostic::Code, spec::parse};
 
 /// Node names as on AWS and in many other clusters, and a name in capitals as `hostname` may print it.

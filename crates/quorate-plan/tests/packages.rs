@@ -1,7 +1,5 @@
 //! Components from packages: which differences are found on a host, and how a step describes them.
 
-mod seeing;
-
 use std::collections::BTreeMap;
 
 use quorate_plan::{
@@ -11,7 +9,8 @@ use quorate_plan::{
     spec::Packages,
     state,
 };
-use seeing::{empty, node};
+
+use crate::seeing::{empty, node};
 
 const VERSION: &str = "1.35.4-1.1";
 

@@ -19,7 +19,7 @@ fn the_modules_have_the_matrix() {
     }
     assert!(
         fs::read_to_string(&path).unwrap() == text,
-        "terraform/modules/control-plane/ports.json is not fresh: QUORATE_BLESS=1 cargo test -p quorate-plan --test ports, and then \
+        "terraform/modules/control-plane/ports.json is not fresh: QUORATE_BLESS=1 cargo test -p quorate-plan --test main ports, and then \
          terraform/tests/tables.py"
     );
 }

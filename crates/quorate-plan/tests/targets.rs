@@ -1,11 +1,10 @@
 //! When a target of a cloud load balancer may be registered or deregistered, depending on what was observed.
 
-mod seeing;
-
 use std::time::Duration;
 
 use quorate_plan::{InfraState, Missing, Observation, Seen, observation::Target, permit_infra};
-use seeing::{node, ready_api, seen};
+
+use crate::seeing::{node, ready_api, seen};
 
 #[test]
 fn a_target_comes_for_whom_somebody_saw_ready_and_goes_while_another_is_healthy() {

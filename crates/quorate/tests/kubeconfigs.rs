@@ -1,8 +1,6 @@
 //! Tests `quorate kubeconfig rewrite` and `quorate adopt --via` with typical kubeconfigs. The real binary runs with a fake API server on the loopback
 //! interface.
 
-mod api;
-
 use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
@@ -10,10 +8,12 @@ use std::{
     process::{Command, Output},
 };
 
-use api::Api;
+use crate::api::Api;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::api;
 
 const OLD: &str = "https://10.0.0.11:6443";
 

@@ -14,7 +14,7 @@ fn reference_pages_are_fresh() {
         let committed = fs::read_to_string(&path).unwrap_or_default();
         assert!(
             committed == text,
-            "docs/reference/{name} is not fresh: QUORATE_BLESS=1 cargo test -p quorate --test reference"
+            "docs/reference/{name} is not fresh: QUORATE_BLESS=1 cargo test -p quorate --test main reference"
         );
     }
 }

@@ -22,9 +22,6 @@
 //! The output of a command with `--yes` is short: the stages that began, refusals, errors, warnings, hints and the result. Everything is printed if the
 //! operator confirms with `> yes`.
 
-mod lab;
-mod released;
-
 use std::{
     collections::BTreeSet,
     ffi::OsString,
@@ -46,7 +43,9 @@ use quorate::{
 use quorate_plan::refusal::RefusalCode;
 use quorate_testkit::{events, fixture, invariant::violations, memory::OperatorHandle, render};
 
-use lab::Lab;
+use crate::lab::Lab;
+
+use crate::lab;
 
 fn scripts() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts");
@@ -332,7 +331,7 @@ fn file_of(script: &str) -> &'static str {
 }
 
 /// Causes an event, and returns what it prints.
-async fn happen(lab: &Lab, event: &str) -> String {
+pub async fn happen(lab: &Lab, event: &str) -> String {
     match event.split_once(' ').unwrap_or((event, "")) {
         ("apply", _) => {
             let apply = format!("quorate apply --yes -f @/{}", lab.file);
@@ -484,7 +483,7 @@ impl<'a> Command<'a> {
 }
 
 /// Runs a command, and returns everything that it prints.
-async fn run(lab: &Lab, line: &str, typed: String) -> String {
+pub async fn run(lab: &Lab, line: &str, typed: String) -> String {
     let mut command = Command::start(lab, line, typed);
     command.short = false;
     command.proceed().await

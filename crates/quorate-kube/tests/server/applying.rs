@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use quorate_kube::{ApplyError, FieldManager, Reason};
 use serde_json::json;
 
-use crate::fake::{Reply, SOON, Server, status};
+use super::fake::{Reply, SOON, Server, status};
 
 const MANAGER: FieldManager<'static> = FieldManager {
     name: "quorate",

@@ -6,7 +6,7 @@ use quorate_kube::{
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::fake::{HTTP1, Manner, Reply, SOON, Server, status};
+use super::fake::{HTTP1, Manner, Reply, SOON, Server, status};
 
 #[tokio::test]
 async fn each_verb_is_the_request_that_kubernetes_expects() {

@@ -6,7 +6,7 @@ use quorate_kube::{Client, Credentials, KubeError, Kubeconfig, Phase, Request, T
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use crate::fake::{Authority, HTTP1, HTTP2, Manner, Reply, SOON, Server};
+use super::fake::{Authority, HTTP1, HTTP2, Manner, Reply, SOON, Server};
 
 const BRIEF: Duration = Duration::from_millis(300);
 

@@ -7,7 +7,7 @@ use hyper::body::Bytes;
 use quorate_kube::{KubeError, Phase, Reason, Watch, WatchKind};
 use tokio::sync::mpsc;
 
-use crate::fake::{HTTP1, HTTP2, Manner, Reply, SOON, Server, status};
+use super::fake::{HTTP1, HTTP2, Manner, Reply, SOON, Server, status};
 
 const BRIEF: Duration = Duration::from_millis(200);
 

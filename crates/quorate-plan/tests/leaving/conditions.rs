@@ -11,11 +11,8 @@ use quorate_plan::{
     observation::{InfraView, MachineKind, Node, Power, Sightings},
 };
 
-use crate::{
-    facts,
-    seeing::{id, node, seen},
-    view,
-};
+use super::{facts, view};
+use crate::seeing::{id, node, seen};
 
 fn power(power: Power) -> Seen<InfraView> {
     Seen::now(InfraView {

@@ -7,7 +7,10 @@ use quorate_plan::{diagnostic::Code, refusal::RefusalCode, spec};
 use serde_json::Value;
 
 use super::text;
-use crate::{happen, lab::Lab, run};
+use crate::{
+    lab::Lab,
+    scripts::{happen, run},
+};
 
 /// A placeholder for any value.
 const ANY: &str = "…";

@@ -18,7 +18,7 @@ use quorate_plan::{Fence, spec, wire::RelayedRequest};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::{lab::Lab, run};
+use crate::{lab::Lab, scripts::run};
 
 fn path(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests/released", name]

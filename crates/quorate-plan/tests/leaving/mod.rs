@@ -1,8 +1,6 @@
 //! The guard for removals, as tables: which members count as dead, which change may follow, and which remaining members are judged.
 
 mod conditions;
-#[path = "../seeing/mod.rs"]
-mod seeing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +10,8 @@ use quorate_plan::{
     observation::{EtcdView, Fencing, HostFacts, Manifest},
     permit, state,
 };
-use seeing::{id, node, peer, seen};
+
+use crate::seeing::{id, node, peer, seen};
 
 fn remove(name: &str, next: Option<&str>) -> Change {
     Change::RemoveMember {
