@@ -4,7 +4,7 @@ that Terraform creates.
 The opening fence of a block selects its tests: `console terraform=STORY` belongs to the function for this story in against_moto.py. `file=NAME`
 writes the block to a file in the directory where the commands run. A line that starts with `$ ` is a command. The command must print all lines
 below it in this order, and may print others between them. `…` matches any text. What follows `Enter a value: ` or ` to continue: ` is typed as
-input. tests/live/src/blocks.rs reads pages in the same way for the live test cases.
+input. tests/live/src/harness/blocks.rs reads pages in the same way for the live test cases.
 """
 
 import os

@@ -88,8 +88,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         anyhow::bail!("there is nothing to measure on: {obstacle}");
     }
     let program = match options.name {
-        Name::Upgrade => build::optimised_live_cases(&mut progress)?,
-        _ => build::live_cases(&mut progress)?,
+        Name::Upgrade => build::optimised_live_tests(&mut progress)?,
+        _ => build::live_tests(&mut progress)?,
     };
     let quorate = build::quorate(&mut progress)?;
     let bundle = build::bundle(&mut progress, &quorate, build::KUBERNETES)?;
@@ -111,7 +111,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let sizes: Vec<String> = options.memory_mib.iter().map(u16::to_string).collect();
     for case in cases {
         let status = Command::new(&program)
-            .arg(case)
+            .args(["run", case])
             .envs(variables.clone())
             .current_dir(build::root())
             .env("QUORATE_BINARY", &quorate)

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::progress::Progress;
 
-/// The Kubernetes version that quickstart and the live tests use.
+/// The Kubernetes version that quickstart and the benchmarks use.
 pub const KUBERNETES: &str = "1.35.4";
 
 /// The repository's root.
@@ -147,10 +147,9 @@ fn static_quorate(
 /// # Errors
 /// If the build fails.
 pub fn quorate_for_tests(progress: &mut Progress) -> Result<PathBuf> {
-    progress.build(
-        "Build quorate for tests",
-        &mut cargo(&["build", "--locked", "--package", "quorate"]),
-    )?;
+    // With the whole workspace, the libraries have the features with which the tests have built them.
+    let build = ["build", "--locked", "--workspace", "--bin", "quorate"];
+    progress.build("Build quorate for tests", &mut cargo(&build))?;
     Ok(target_directory().join("debug/quorate"))
 }
 
@@ -158,6 +157,13 @@ pub fn quorate_for_tests(progress: &mut Progress) -> Result<PathBuf> {
 pub fn bundles() -> PathBuf {
     target_directory().join("bundles")
 }
+
+fn bundle_cache() -> PathBuf {
+    target_directory().join("bundle-cache")
+}
+
+/// Go's compiler is faster if it only collects garbage near a limit.
+const FAST_GO: [(&str, &str); 2] = [("GOGC", "off"), ("GOMEMLIMIT", "1500MiB")];
 
 /// Builds a bundle, unless nothing has changed.
 ///
@@ -173,9 +179,8 @@ pub fn bundle(progress: &mut Progress, quorate: &Path, kubernetes: &str) -> Resu
         .arg("--out")
         .arg(&out)
         .arg("--cache")
-        .arg(target_directory().join("bundle-cache"))
-        // Go's compiler is faster if it only collects garbage near a limit.
-        .envs([("GOGC", "off"), ("GOMEMLIMIT", "1500MiB")]);
+        .arg(bundle_cache())
+        .envs(FAST_GO);
     progress.build_open(
         &format!("Build the components of Kubernetes {kubernetes}"),
         &mut command,
@@ -183,25 +188,46 @@ pub fn bundle(progress: &mut Progress, quorate: &Path, kubernetes: &str) -> Resu
     Ok(out)
 }
 
-/// Builds the live cases, and returns the path of their program.
+/// Like [`bundle`], with Kubernetes' programs from a directory. `live` is the program of the live tests, which alone can do that.
 ///
 /// # Errors
 /// If the build fails.
-pub fn live_cases(progress: &mut Progress) -> Result<PathBuf> {
+pub fn prebuilt_bundle(
+    progress: &mut Progress,
+    live: &Path,
+    kubernetes: &str,
+    programs: &Path,
+) -> Result<PathBuf> {
+    let out = bundles().join(kubernetes);
+    let mut command = Command::new(live);
+    command
+        .args(["bundle", kubernetes])
+        .args([programs, &out, &bundle_cache()])
+        .envs(FAST_GO);
+    let title = format!("Build the other components of Kubernetes {kubernetes}");
+    progress.build(&title, &mut command)?;
+    Ok(out)
+}
+
+/// Builds the live tests, and returns the path of their program.
+///
+/// # Errors
+/// If the build fails.
+pub fn live_tests(progress: &mut Progress) -> Result<PathBuf> {
     progress.build(
-        "Build the live cases",
+        "Build the live tests",
         &mut cargo(&["build", "--locked", "--package", "quorate-live"]),
     )?;
     Ok(target_directory().join("debug/quorate-live"))
 }
 
-/// Like [`live_cases`], but optimised. Otherwise their clients take a tenth of two cores from the cluster that they measure.
+/// Like [`live_tests`], but optimised. Otherwise their clients take a tenth of two cores from the cluster that they measure.
 ///
 /// # Errors
 /// If the build fails.
-pub fn optimised_live_cases(progress: &mut Progress) -> Result<PathBuf> {
+pub fn optimised_live_tests(progress: &mut Progress) -> Result<PathBuf> {
     let mut build = static_cargo_for("quorate-live", &["build", "--release"])?;
-    progress.build("Build the live cases", &mut build)?;
+    progress.build("Build the live tests", &mut build)?;
     let built = target_directory().join(host_triple()?);
     Ok(built.join("release/quorate-live"))
 }

@@ -1,5 +1,5 @@
 //! Checks the code blocks of the documentation. In README and guide, the fence of each block names the test that runs its commands or uses its file,
-//! see `tests/live/src/blocks.rs`. No test runs the blocks of other pages, and their fences give the reason. Start at [`findings`].
+//! see `tests/live/src/harness/blocks.rs`. No test runs the blocks of other pages, and their fences give the reason. Start at [`findings`].
 
 use std::{
     fs,
@@ -31,8 +31,8 @@ const REASON_WORDS: usize = 3;
 
 /// Who may run a block.
 struct Runners {
-    /// Names of live cases.
-    cases: Vec<String>,
+    /// Names of live scenarios.
+    scenarios: Vec<String>,
     /// Lines of `.ci/run`.
     ci: Vec<String>,
     /// Names of stories in `terraform/tests/against_moto.py`.
@@ -107,7 +107,7 @@ impl Runners {
         let ci = read(".ci/run")?;
         let stories = read("terraform/tests/against_moto.py")?;
         Ok(Self {
-            cases: promises::cases_in_source()?,
+            scenarios: promises::scenarios_in_source()?,
             ci: ci
                 .lines()
                 .map(|line| line.trim_start_matches("exec ").to_owned())
@@ -145,12 +145,12 @@ impl Runners {
                     .find(|command| !self.ci.iter().any(|line| line == command))
                     .map(|command| format!("`.ci/run` does not run `{command}`")),
                 [one] => self.unknown(one),
-                _ => Some("no test runs this block: add `process`, `ci`, `live=CASE`, `terraform=STORY`, `play` or `not-run=WHY` to its code fence".into()),
+                _ => Some("no test runs this block: add `process`, `ci`, `live=SCENARIO`, `terraform=STORY`, `play` or `not-run=WHY` to its code fence".into()),
             },
             _ if FILES.contains(&language) => match by[..] {
                 [one] if one.starts_with("part-of=") && !is_file => None,
                 [one] if is_file => self.unknown(one),
-                _ => Some("no test uses this file: name the test and the file, as in `live=CASE file=NAME`, or `part-of=PATH`".into()),
+                _ => Some("no test uses this file: name the test and the file, as in `live=SCENARIO file=NAME`, or `part-of=PATH`".into()),
             },
             _ => None,
         }
@@ -163,8 +163,8 @@ impl Runners {
         match kind {
             "process" => None,
             "play" if self.play => None,
-            "live" if known(&self.cases) => None,
-            "live" => Some(format!("no live case is called `{name}`")),
+            "live" if known(&self.scenarios) => None,
+            "live" => Some(format!("no live scenario is called `{name}`")),
             "terraform" if known(&self.stories) => None,
             "terraform" => Some(format!("`terraform/tests` show no story `{name}`")),
             "not-run"
@@ -222,7 +222,7 @@ mod tests {
     fn runners() -> Runners {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         Runners {
-            cases: names(&["up"]),
+            scenarios: names(&["up"]),
             ci: names(&["ci"]),
             stories: names(&["new"]),
             play: true,

@@ -62,7 +62,7 @@ const PACKAGES: &[Package] = &[
     },
 ];
 
-/// The packages that only live cases with their own package repositories need.
+/// The packages that only live tests with their own package repositories need.
 pub const FOR_REPOSITORIES: &[Package] = &[
     Package {
         name: "dpkg-dev",

@@ -6,6 +6,8 @@
 mod bench;
 mod bench_lb;
 mod build;
+mod conda;
+mod durations;
 mod fences;
 mod identifiers;
 mod live;
@@ -17,6 +19,7 @@ mod pypi;
 mod quickstart;
 mod runs;
 mod scale;
+mod suite;
 mod terraform;
 mod test;
 mod tidy;
@@ -40,9 +43,11 @@ enum Task {
     Quickstart(quickstart::Options),
     /// Everything that checks the project: format, lints, unit, snapshot, simulation and live tests.
     Test(test::Options),
+    /// Copy the durations of the tests that passed here into tests/durations.tsv, by which shards are balanced.
+    Durations,
     /// Measure something, most of it side by side with what others do on real hosts, and print ratios.
     Bench(bench::Options),
-    /// The Terraform modules and examples, applied against a stand-in for AWS; part of `test --full` too.
+    /// The Terraform modules and examples, applied against a stand-in for AWS, with Terraform and OpenTofu.
     Terraform,
     /// Rules of this repository that a program can check.
     Tidy,
@@ -62,6 +67,7 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().task {
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Test(options) => test::run(&options),
+        Task::Durations => durations::run(),
         Task::Bench(options) => bench::run(&options),
         Task::Terraform => terraform::run(),
         Task::Package(options) => package::run(&options),

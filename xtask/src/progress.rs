@@ -25,7 +25,7 @@ const COLUMNS: usize = 118;
 #[derive(Debug)]
 pub struct Progress {
     step: usize,
-    /// The number of steps. `None`: it is not known yet.
+    /// The number of steps. `None`: it is not known.
     steps: Option<usize>,
     began: Instant,
     built: Duration,
@@ -41,7 +41,7 @@ impl Progress {
         }
     }
 
-    /// Starts a task whose number of steps is not known yet.
+    /// Starts a task whose number of steps is not known.
     pub fn open() -> Self {
         Self {
             step: 0,
@@ -50,11 +50,6 @@ impl Progress {
             built: Duration::ZERO,
             terminal: std::io::stderr().is_terminal(),
         }
-    }
-
-    /// Sets the number of steps that are left.
-    pub fn expect(&mut self, more: usize) {
-        self.steps = Some(self.step + more);
     }
 
     fn prefix(&self, title: &str) -> String {

@@ -1,6 +1,10 @@
-//! Checks `docs/promises.md`, which lists claims with their level of proof and their tests: the levels, files and live cases have to exist.
+//! Checks `docs/promises.md`, which lists claims with their level of proof: each names a test that runs.
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Result;
 
@@ -8,37 +12,56 @@ use crate::build;
 
 const PAGE: &str = "docs/promises.md";
 
-/// The allowed levels of proof, in the second column.
-const LEVELS: &[&str] = &["unit", "simulated", "real hosts", "not yet"];
+const REAL_HOSTS: &str = "real hosts";
+const NOT_YET: &str = "not yet";
 
-/// Returns the names of the live cases. It reads them from the source, so that this check needs no build.
+/// The allowed levels of proof, in the second column.
+const LEVELS: &[&str] = &["unit", "simulated", REAL_HOSTS, NOT_YET];
+
+/// Returns the names of the live scenarios, without benchmarks. It reads them from the source, so that this check needs no build.
 ///
 /// # Errors
 /// If the source cannot be read.
-pub fn cases_in_source() -> Result<Vec<String>> {
-    let source = fs::read_to_string(build::root().join("tests/live/src/cases.rs"))?;
-    Ok(source
+pub fn scenarios_in_source() -> Result<Vec<String>> {
+    let folder = build::root().join("tests/live/src");
+    let catalogue = fs::read_to_string(folder.join("catalogue.rs"))?;
+    let subjects = catalogue
         .lines()
-        .filter_map(|line| {
-            let name = line.trim().strip_prefix("name: \"")?.strip_suffix("\",")?;
-            Some(name.to_owned())
-        })
-        .collect())
+        .filter_map(|line| line.trim().strip_suffix("::CHAINS,"));
+    let mut names = Vec::new();
+    for subject in subjects.filter(|subject| *subject != "bench") {
+        let mut source = fs::read_to_string(folder.join(subject).join("mod.rs"))?;
+        source.retain(|letter| !letter.is_whitespace());
+        let after = source.split("Scenario{name:\"").skip(1);
+        names.extend(after.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
+    }
+    Ok(names)
 }
 
 /// Returns everything that is wrong with the page.
 ///
 /// # Errors
 /// If the page cannot be read.
-pub fn findings() -> Result<Vec<String>> {
+pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
     let page = fs::read_to_string(build::root().join(PAGE))?;
-    let there = |path: &str| build::root().join(path).exists();
-    Ok(check(&page, &cases_in_source()?, there))
+    let has_tests = |path: &str| {
+        let mut inside = files.iter().filter(|file| file.starts_with(path));
+        inside.any(|file| is_test(file))
+    };
+    Ok(check(&page, &scenarios_in_source()?, has_tests))
 }
 
-fn check(page: &str, cases: &[String], there: impl Fn(&str) -> bool) -> Vec<String> {
+/// Whether a file has tests, or is in a folder of tests.
+fn is_test(file: &Path) -> bool {
+    let marks = ["#[test]", "#[tokio::test"];
+    let has_mark = |text: String| marks.iter().any(|mark| text.contains(mark));
+    file.iter().any(|part| part == "tests")
+        || fs::read_to_string(build::root().join(file)).is_ok_and(has_mark)
+}
+
+fn check(page: &str, scenarios: &[String], has_tests: impl Fn(&str) -> bool) -> Vec<String> {
     let mut findings = Vec::new();
-    let cases: BTreeSet<&str> = cases.iter().map(String::as_str).collect();
+    let scenarios: BTreeSet<&str> = scenarios.iter().map(String::as_str).collect();
     let mut claimed = BTreeSet::new();
     for line in page.lines().filter(|line| line.starts_with("| ")) {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
@@ -48,45 +71,49 @@ fn check(page: &str, cases: &[String], there: impl Fn(&str) -> bool) -> Vec<Stri
         if claim == "claim" {
             continue;
         }
+        let mut find = |what: String| findings.push(format!("{PAGE}: `{claim}` {what}"));
         if !LEVELS.contains(&level) {
-            findings.push(format!(
-                "{PAGE}: `{claim}` has the level `{level}`; levels are: {}",
+            find(format!(
+                "has the level `{level}`; levels are: {}",
                 LEVELS.join(", ")
             ));
         }
-        for case in named_cases(proof) {
-            if cases.contains(case) {
-                claimed.insert(case);
-            } else {
-                findings.push(format!(
-                    "{PAGE}: `{claim}` is proven by live case `{case}`, and there is none"
-                ));
-            }
+        let named = named_scenarios(proof);
+        for name in named.difference(&scenarios) {
+            find(format!("names the scenario `{name}`, and there is none"));
         }
         // All other code in the column is a path in the repository, or a command.
-        for path in quoted(proof).filter(|text| text.contains('/') && !text.contains(' ')) {
-            if !there(path) {
-                findings.push(format!(
-                    "{PAGE}: `{claim}` names `{path}`, which is not there"
-                ));
-            }
+        let paths: Vec<&str> = quoted(proof)
+            .filter(|text| text.contains('/') && !text.contains(' '))
+            .collect();
+        for path in paths.iter().filter(|path| !has_tests(path)) {
+            find(format!("names `{path}`, which has no tests"));
         }
+        let is_live = !named.is_empty()
+            || proof.contains("every chain")
+            || paths.iter().any(|path| path.contains("tests/live"));
+        if level == REAL_HOSTS && !is_live {
+            find("names no test on real hosts".to_owned());
+        } else if level != NOT_YET && !is_live && paths.is_empty() {
+            find("names no test".to_owned());
+        }
+        claimed.extend(named);
     }
-    for case in cases.difference(&claimed) {
-        findings.push(format!("{PAGE}: no claim is proven by live case `{case}`"));
+    for name in scenarios.difference(&claimed) {
+        findings.push(format!("{PAGE}: no claim names the scenario `{name}`"));
     }
     findings
 }
 
-/// The names of the cases in "live case `a`" and "live cases `a`, `b`".
-fn named_cases(line: &str) -> BTreeSet<&str> {
+/// The names in "scenario `a`" and "scenarios `a`, `b`".
+fn named_scenarios(line: &str) -> BTreeSet<&str> {
     let mut named = BTreeSet::new();
-    for rest in line.split("live case").skip(1) {
+    for rest in line.split("scenario").skip(1) {
         let mut rest = rest.trim_start_matches('s').trim_start();
         while let Some(text) = rest.strip_prefix('`')
-            && let Some((case, more)) = text.split_once('`')
+            && let Some((name, more)) = text.split_once('`')
         {
-            named.insert(case);
+            named.insert(name);
             rest = more
                 .trim_start_matches(',')
                 .trim_start()
@@ -108,8 +135,8 @@ mod tests {
     #[track_caller]
     fn finds(claims: &str, expected: &[&str]) {
         let page = format!("# P\n\n| claim | level | proof |\n|---|---|---|\n{claims}\nAfter.\n");
-        let there = |path: &str| path == "crates/x/tests";
-        let found = check(&page, &["a".to_owned(), "b".to_owned()], there);
+        let has_tests = |path: &str| path == "crates/x/tests";
+        let found = check(&page, &["a".to_owned(), "b".to_owned()], has_tests);
         for word in expected {
             assert!(found.iter().any(|f| f.contains(word)), "{word}: {found:#?}");
         }
@@ -119,17 +146,25 @@ mod tests {
     #[test]
     fn claims_name_what_is_there() {
         finds(
-            "| works | real hosts | live cases `a`, `b` |\n| x | unit | `crates/x/tests` |\n",
+            "| works | real hosts | scenarios `a`, `b` |\n| x | unit | `crates/x/tests` |\n| y | not yet | |\n",
             &[],
         );
         finds(
-            "| works | proven | live cases `a` and `c`; `crates/y` |\n",
+            "| works | proven | scenarios `a` and `c`; `crates/y` |\n",
             &[
                 "the level `proven`",
-                "live case `c`, and there is none",
-                "no claim is proven by live case `b`",
+                "scenario `c`, and there is none",
+                "no claim names the scenario `b`",
                 "`crates/y`",
             ],
+        );
+    }
+
+    #[test]
+    fn a_claim_needs_a_test_of_its_level() {
+        finds(
+            "| w | real hosts | scenarios `a`, `b` |\n| x | real hosts | `crates/x/tests` |\n| y | unit | obvious |\n",
+            &["`x` names no test on real hosts", "`y` names no test"],
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Records which live cases passed on which commit, in the target directory. With `--resume`, cases that passed on the current commit are skipped.
+//! Records which checks and scenarios passed on which commit, in the target directory. With `--resume`, those that passed on the current commit are skipped.
 //! Start at [`Runs::open`].
 
 use std::{
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::build;
 
-/// A run in which a case passed.
+/// A run in which a test passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     /// The day, in UTC: `2026-05-14`.
@@ -24,7 +24,7 @@ pub struct Run {
     pub checks: usize,
 }
 
-/// The last successful run of every case, and the current commit.
+/// The last successful run of every test, and the current commit.
 #[derive(Debug)]
 pub struct Runs {
     file: PathBuf,
@@ -33,7 +33,7 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// Reads the results of earlier runs. An unreadable file counts as empty, and all cases run again.
+    /// Reads the results of earlier runs. An unreadable file counts as empty, and all tests run again.
     ///
     /// # Errors
     /// If git fails.
@@ -52,17 +52,23 @@ impl Runs {
         self.commit.as_deref()
     }
 
-    /// The successful run of a case on the current commit, if there is one.
-    pub fn passed(&self, case: &str) -> Option<&Run> {
-        let commit = self.commit.as_ref()?;
-        self.green.get(case).filter(|run| run.commit == *commit)
+    /// A number that is the same for all runs on a commit, and differs between commits. 0 with uncommitted changes.
+    pub fn seed(&self) -> u64 {
+        let start = self.commit.as_ref().and_then(|commit| commit.get(..6));
+        start.map_or(0, |start| u64::from_str_radix(start, 16).unwrap_or(0))
     }
 
-    /// Records the result of a case. This happens after each case, because a run of hours may be interrupted.
+    /// The successful run of a test on the current commit, if there is one.
+    pub fn passed(&self, test: &str) -> Option<&Run> {
+        let commit = self.commit.as_ref()?;
+        self.green.get(test).filter(|run| run.commit == *commit)
+    }
+
+    /// Records the result of a test. This happens after each test, because a run of hours may be interrupted.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn record(&mut self, case: &str, counts: (usize, usize)) -> Result<()> {
+    pub fn record(&mut self, test: &str, counts: (usize, usize)) -> Result<()> {
         let Some(commit) = &self.commit else {
             return Ok(());
         };
@@ -73,11 +79,11 @@ impl Runs {
                     commit: commit.clone(),
                     checks,
                 };
-                self.green.insert(case.to_owned(), run);
+                self.green.insert(test.to_owned(), run);
             }
-            // The case failed now, so its earlier success does not count any more.
-            _ if self.passed(case).is_some() => {
-                self.green.remove(case);
+            // The test failed now, so its earlier success does not count any more.
+            _ if self.passed(test).is_some() => {
+                self.green.remove(test);
             }
             _ => return Ok(()),
         }
@@ -150,7 +156,7 @@ mod tests {
         runs.record("a", (3, 0)).unwrap();
         runs.record("b", (3, 1)).unwrap();
         runs.record("c", (0, 0)).unwrap();
-        let known = |runs: &Runs| ["a", "b", "c"].map(|case| runs.passed(case).is_some());
+        let known = |runs: &Runs| ["a", "b", "c"].map(|test| runs.passed(test).is_some());
         assert_eq!(known(&runs), [true, false, false]);
 
         let mut again = Runs {

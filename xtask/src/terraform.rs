@@ -1,7 +1,7 @@
 //! Tests the Terraform modules and examples with the scripts in `terraform/tests`. Some tests need no AWS. The others apply the examples with the
-//! real provider against moto, a simulated AWS on the loopback address. moto and checkov are installed below the target directory. Terraform,
-//! OpenTofu and the provider cannot be installed from here. If they are missing, the scripts print this and exit with 77, and the tests count as
-//! skipped.
+//! real provider against moto, a simulated AWS on the loopback address. moto and checkov are installed below the target directory, and so are
+//! Terraform, OpenTofu and the provider where `micromamba` is on the PATH. If they are missing, the scripts print this and exit with 77, and the tests
+//! count as skipped.
 
 use std::{
     path::PathBuf,
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 
 use crate::{
-    build, machine,
+    build, conda, machine,
     progress::{self, Progress},
     pypi::Tool,
 };
@@ -42,10 +42,10 @@ const TOOLS: [(Tool, &str, &str); 2] = [
     ),
 ];
 
-/// The number of steps of [`for_live`].
-pub const STEPS_FOR_LIVE: usize = 2;
+/// The AWS provider in conda-forge.
+const PROVIDER: &str = "terraform-provider-aws=5.100.0";
 
-/// The script that the live case with Terraform needs.
+/// The script that the live scenario with Terraform needs.
 const FOR_LIVE: &str = "terraform/tests/adopted.py";
 
 /// A set of tests.
@@ -53,24 +53,64 @@ const FOR_LIVE: &str = "terraform/tests/adopted.py";
 pub enum Tier {
     /// Format and tables. Takes seconds and needs no provider.
     Quick,
-    /// All tests. Every example is applied with Terraform and with OpenTofu, which takes about half an hour each.
-    Whole,
+    /// All tests. Every example is applied, which takes about half an hour.
+    Terraform,
+    /// Those tests whose results depend on the program, with OpenTofu.
+    OpenTofu,
 }
 
-/// A program that reads the modules: the environment variable for its path, and its name on the PATH if the variable is not set.
+/// A program that reads the modules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Program(&'static str, &'static str);
+struct Program {
+    /// The environment variable for its path.
+    variable: &'static str,
+    /// Its name on the PATH.
+    name: &'static str,
+    /// Its package in conda-forge.
+    package: &'static str,
+}
 
-const TERRAFORM: Program = Program("QUORATE_TERRAFORM_BIN", "terraform");
-const OPEN_TOFU: Program = Program("QUORATE_TOFU_BIN", "tofu");
+const TERRAFORM: Program = Program {
+    variable: "QUORATE_TERRAFORM_BIN",
+    name: "terraform",
+    package: "terraform=1.15.5",
+};
+const OPEN_TOFU: Program = Program {
+    variable: "QUORATE_TOFU_BIN",
+    name: "tofu",
+    package: "opentofu=1.11.5",
+};
+
+/// Returns the environment variables that give the scripts the program of a tier and its provider. What the user's variables name comes first, then
+/// conda-forge's packages. Otherwise the scripts search this machine.
+fn program(progress: &mut Progress, tier: Tier) -> Result<Vec<(&'static str, PathBuf)>> {
+    let program = if tier == Tier::OpenTofu {
+        OPEN_TOFU
+    } else {
+        TERRAFORM
+    };
+    let path = match std::env::var_os(program.variable) {
+        Some(named) => Some(named.into()),
+        None => conda::install(progress, &[program.package])?
+            .map(|place| place.join("bin").join(program.name)),
+    };
+    // The format may be checked with either program.
+    let path = path.or((tier != Tier::Quick).then(|| program.name.into()));
+    let mut variables = Vec::from_iter(path.map(|path| (TERRAFORM.variable, path)));
+    if tier != Tier::Quick
+        && std::env::var_os("TF_PLUGIN_DIR").is_none()
+        && let Some(place) = conda::install(progress, &[PROVIDER])?
+    {
+        variables.push(("TF_PLUGIN_DIR", place.join("plugins")));
+    }
+    Ok(variables)
+}
 
 /// A script with its arguments.
 struct Suite {
     title: &'static str,
     script: &'static str,
     arguments: &'static [&'static str],
-    /// The program that it has to use. `None`: the script chooses one.
-    program: Option<Program>,
     /// Time limit.
     within: Duration,
 }
@@ -94,12 +134,12 @@ pub struct Counts {
 /// If a script prints no results.
 pub fn run() -> Result<ExitCode> {
     let ci = std::env::var_os("CI").is_some_and(|value| value == "true");
-    let Counts {
-        passed,
-        failed,
-        failures,
-        skipped,
-    } = check(&mut Progress::new(steps(Tier::Whole)), Tier::Whole, ci)?;
+    let mut progress = Progress::open();
+    let first = check(&mut progress, Tier::Terraform, ci)?;
+    let second = check(&mut progress, Tier::OpenTofu, ci)?;
+    let (passed, failed) = (first.passed + second.passed, first.failed + second.failed);
+    let failures = [first.failures, second.failures].concat();
+    let skipped = [first.skipped, second.skipped].concat();
     for what in &skipped {
         eprintln!("SKIPPED: {what}");
     }
@@ -117,15 +157,6 @@ pub fn run() -> Result<ExitCode> {
     })
 }
 
-/// The number of steps of a tier.
-pub fn steps(tier: Tier) -> usize {
-    let built = match tier {
-        Tier::Quick => 0,
-        Tier::Whole => 1 + TOOLS.len(),
-    };
-    suites(tier).len() + built
-}
-
 /// Runs the tests of a tier. In CI, a missing Python or PyPI package is an error, because these are available everywhere. The scripts look for all
 /// other programs themselves, and skip tests without them, in CI too.
 ///
@@ -133,15 +164,12 @@ pub fn steps(tier: Tier) -> usize {
 /// If a script prints no results.
 pub fn check(progress: &mut Progress, tier: Tier, ci: bool) -> Result<Counts> {
     let mut all = Counts::default();
-    // The scripts also test `quorate infra`, which runs Terraform.
-    let quorate = match tier {
-        Tier::Quick => None,
-        Tier::Whole => Some(build::quorate_for_tests(progress)?),
-    };
-    let tools = match tier {
-        Tier::Quick => Vec::new(),
-        Tier::Whole => tools(progress, &TOOLS, ci)?,
-    };
+    let mut variables = program(progress, tier)?;
+    if tier != Tier::Quick {
+        // The scripts also test `quorate infra`, which runs Terraform.
+        variables.push(("QUORATE_BINARY", build::quorate_for_tests(progress)?));
+        variables.extend(tools(progress, &TOOLS, ci)?);
+    }
     for suite in suites(tier) {
         if !machine::on_path("python3") {
             let why = format!("{}: the program `python3` is absent", suite.title);
@@ -153,8 +181,7 @@ pub fn check(progress: &mut Progress, tier: Tier, ci: bool) -> Result<Counts> {
             continue;
         }
         let mut command = suite.command();
-        command.envs(quorate.iter().map(|quorate| ("QUORATE_BINARY", quorate)));
-        command.envs(tools.iter().map(|(variable, place)| (variable, place)));
+        command.envs(variables.iter().cloned());
         let nothing = Some(NOTHING_TESTED);
         let outcome = progress.run_unless(suite.title, &mut command, suite.within, nothing);
         let failed = match outcome {
@@ -180,7 +207,7 @@ pub fn check(progress: &mut Progress, tier: Tier, ci: bool) -> Result<Counts> {
     Ok(all)
 }
 
-/// The environment variables for the live case with Terraform, or the reason why it cannot run here.
+/// The environment variables for the live scenario with Terraform, or the reason why it cannot run here.
 ///
 /// # Errors
 /// If a PyPI package cannot be installed in CI.
@@ -192,7 +219,11 @@ pub fn for_live(
         return Ok(Err("the program `python3` is absent".to_owned()));
     }
     let (title, moto) = ("Look for Terraform", &TOOLS[..1]);
-    let found = tools(progress, moto, ci)?;
+    let found = [
+        tools(progress, moto, ci)?,
+        program(progress, Tier::Terraform)?,
+    ]
+    .concat();
     let mut look = Command::new("python3");
     look.current_dir(build::root())
         .args([FOR_LIVE, "--look"])
@@ -211,9 +242,9 @@ pub fn for_live(
 /// Installs moto, and returns the environment variable with its path.
 ///
 /// # Errors
-/// If it cannot be installed.
-pub fn moto(progress: &mut Progress) -> Result<Vec<(&'static str, PathBuf)>> {
-    tools(progress, &TOOLS[..1], true)
+/// If it cannot be installed, and is `required`.
+pub fn moto(progress: &mut Progress, required: bool) -> Result<Vec<(&'static str, PathBuf)>> {
+    tools(progress, &TOOLS[..1], required)
 }
 
 /// Installs these tools, except those whose environment variable is already set. If a tool cannot be installed, the scripts search the PATH, and
@@ -241,29 +272,28 @@ fn tools(
 /// The scripts of a tier.
 fn suites(tier: Tier) -> Vec<Suite> {
     let minutes = |minutes: u32| MINUTE * minutes;
-    let suite = |title, script, arguments, program, within| Suite {
+    let suite = |title, script, arguments, within| Suite {
         title,
         script,
         arguments,
-        program,
         within: minutes(within),
     };
     let modules = "terraform/tests/static.py";
     let applied = "terraform/tests/against_moto.py";
-    let (terraform, tofu) = (Some(TERRAFORM), Some(OPEN_TOFU));
     match tier {
         Tier::Quick => vec![suite(
             "Terraform modules, format and tables",
             modules,
             &["--quick"],
-            None,
             2,
         )],
-        Tier::Whole => vec![
-            suite("Terraform modules", modules, &[], terraform, 15),
-            suite("Terraform examples, applied", applied, &[], terraform, 60),
-            suite("Modules with OpenTofu", modules, &["--modules"], tofu, 15),
-            suite("Examples applied with OpenTofu", applied, &[], tofu, 60),
+        Tier::Terraform => vec![
+            suite("Terraform modules", modules, &[], 15),
+            suite("Terraform examples, applied", applied, &[], 60),
+        ],
+        Tier::OpenTofu => vec![
+            suite("Modules with OpenTofu", modules, &["--modules"], 15),
+            suite("Examples applied with OpenTofu", applied, &[], 60),
         ],
     }
 }
@@ -277,10 +307,6 @@ impl Suite {
             .env("PYTHONUNBUFFERED", "1")
             .arg(self.script)
             .args(self.arguments);
-        if let Some(Program(variable, name)) = self.program {
-            let named = std::env::var_os(variable).unwrap_or_else(|| name.into());
-            command.env(TERRAFORM.0, named);
-        }
         command
     }
 
@@ -347,7 +373,10 @@ mod tests {
 
     #[test]
     fn the_scripts_are_there() {
-        for suite in [Tier::Quick, Tier::Whole].into_iter().flat_map(suites) {
+        for suite in [Tier::Quick, Tier::Terraform, Tier::OpenTofu]
+            .into_iter()
+            .flat_map(suites)
+        {
             let script = build::root().join(suite.script);
             let text = std::fs::read_to_string(&script).expect("a script that can be read");
             assert!(!text.is_empty());
@@ -362,7 +391,9 @@ mod tests {
     #[test]
     fn what_is_missing_is_named_at_the_version_that_is_installed() {
         for (tool, variable, _) in &TOOLS {
-            let scripts = suites(Tier::Whole).into_iter().map(|suite| suite.script);
+            let scripts = suites(Tier::Terraform)
+                .into_iter()
+                .map(|suite| suite.script);
             let named = scripts.chain([RIG]).any(|script| {
                 let script = build::root().join(script);
                 let text = std::fs::read_to_string(script).expect("a script that can be read");

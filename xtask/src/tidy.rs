@@ -128,8 +128,9 @@ fn findings() -> Result<Vec<String>> {
     names_and_lengths(&files, &mut findings)?;
     words(&files, &mut findings)?;
     runbooks(&mut findings)?;
+    unlinked_tests(&files, &mut findings)?;
     findings.extend(cycles::findings(&files)?);
-    findings.extend(promises::findings()?);
+    findings.extend(promises::findings(&files)?);
     findings.extend(fences::findings(&files)?);
     findings.extend(wording::findings(&files)?);
     findings.extend(identifiers::findings(&files)?);
@@ -259,6 +260,37 @@ fn words(files: &[PathBuf], findings: &mut Vec<String>) -> Result<()> {
                 if line.contains(word) {
                     findings.push(format!("{}:{number}: `{word}`", path.display()));
                 }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Where a crate's tests are one program, cargo ignores a file that neither `tests/main.rs` nor the manifest names.
+fn unlinked_tests(files: &[PathBuf], findings: &mut Vec<String>) -> Result<()> {
+    for main in files.iter().filter(|path| path.ends_with("tests/main.rs")) {
+        let folder = main.parent().context("a file has a folder")?;
+        let modules = std::fs::read_to_string(build::root().join(main))?;
+        let manifest = std::fs::read_to_string(build::root().join(folder).join("../Cargo.toml"))?;
+        for file in files
+            .iter()
+            .filter(|file| file.extension().is_some_and(|it| it == "rs"))
+        {
+            let top = file
+                .strip_prefix(folder)
+                .ok()
+                .and_then(|below| below.iter().next());
+            let Some(name) = top.and_then(|top| Path::new(top).file_stem()?.to_str()) else {
+                continue;
+            };
+            if !modules.contains(&format!("mod {name};"))
+                && !manifest.contains(&format!("name = \"{name}\""))
+            {
+                findings.push(format!(
+                    "{}: it does not run; add `mod {name};` to {}",
+                    file.display(),
+                    main.display()
+                ));
             }
         }
     }

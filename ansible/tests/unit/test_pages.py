@@ -1,5 +1,5 @@
 """Runs the console blocks of this collection's guide that need no hosts, unchanged, with a script in place of `quorate`. The word `play` in the
-opening fence selects a block for this file. `tests/live/src/blocks.rs` in the repository describes the format of the blocks."""
+opening fence selects a block for this file. `tests/live/src/harness/blocks.rs` in the repository describes the format of the blocks."""
 
 import os
 import pathlib

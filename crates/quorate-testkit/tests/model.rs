@@ -1,7 +1,7 @@
 //! Explores every order in which operators, hosts and faults can interfere with each other, completely within bounds. Every effect is safe, and from
 //! every state a run comes to an end once the faults stop.
 //!
-//! `QUORATE_MODEL=whole` selects the wide bounds, which need an optimised build (`cargo test --profile model`), and `full` adds the slowest.
+//! `QUORATE_MODEL=full` selects the wide bounds, which need an optimised build (`cargo test --profile model`).
 //! The default is narrow bounds. `cargo run --profile model -p quorate-testkit --example model -- PROCEDURE …` accepts any others.
 
 use quorate_testkit::model::{
@@ -96,28 +96,24 @@ fn wide() -> Vec<Exploration> {
 }
 
 /// Upgrades and reboots have many stages, so a fault of a host takes minutes to explore.
-fn rolling(full: bool) -> Vec<Exploration> {
+fn rolling() -> Vec<Exploration> {
     let one = |procedure, faults: &[(Fault, u8)]| {
         explore(procedure, Bounds::none().runs(2, 0).faults(1, faults))
     };
-    let mut all = vec![
+    vec![
         one(upgrade, &OPERATORS),
         one(reboot, &OPERATORS),
         explore(reboot, Bounds::none().runs(1, 1).faults(1, &OPERATORS[..1])),
-    ];
-    match full {
-        true => all.extend([one(upgrade, &HOSTS), one(reboot, &HOSTS)]),
-        false => all.push(one(reboot, &HOSTS[..1])),
-    }
-    all
+        one(upgrade, &HOSTS),
+        one(reboot, &HOSTS),
+    ]
 }
 
 #[test]
 fn every_order_within_the_bounds_is_safe_and_comes_to_an_end() {
-    let size = std::env::var("QUORATE_MODEL").unwrap_or_default();
-    let whole = size == "whole" || size == "full";
+    let whole = std::env::var("QUORATE_MODEL").is_ok_and(|size| size == "full");
     let explorations = match whole {
-        true => Vec::from_iter(wide().into_iter().chain(rolling(size == "full"))),
+        true => Vec::from_iter(wide().into_iter().chain(rolling())),
         false => narrow(),
     };
     let mut unique = 0;

@@ -1,7 +1,7 @@
-//! Runs the console blocks of README and guide that need no hosts. The fence of a block names what runs it, see `tests/live/src/blocks.rs`. Also
+//! Runs the console blocks of README and guide that need no hosts. The fence of a block names what runs it, see `tests/live/src/harness/blocks.rs`. Also
 //! validates the parts of cluster files that the pages show.
 
-#[path = "../../../tests/live/src/blocks.rs"]
+#[path = "../../../tests/live/src/harness/blocks.rs"]
 mod blocks;
 
 use std::{

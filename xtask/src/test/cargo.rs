@@ -4,102 +4,76 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-use super::{Ready, Test};
-use crate::{build, progress::Progress};
-
-/// Number of seeds of the simulation: in the main tier, and with `--full`.
-const SEEDS: [&str; 2] = ["1500", "20000"];
+use super::Test;
+use crate::{build, conda, progress::Progress, terraform};
 
 /// The crate of the simulated cluster.
 const MODEL: &str = "quorate-testkit";
 
-/// Builds the live cases, `quorate` and the tests of [`Test::workspace`], and returns the path of the live cases. Separate commands would select other
-/// features of the libraries, and compile most crates twice.
-pub(super) fn build_all(progress: &mut Progress) -> Result<PathBuf> {
+/// Builds the live tests and `quorate`, and returns the path of the former. `with_tests`: also those of [`Test::workspace`]. A separate command would
+/// select other features of the libraries, and compile several crates twice.
+pub(super) fn build_all(progress: &mut Progress, with_tests: bool) -> Result<PathBuf> {
     let mut all = build::cargo(&["build", "--workspace", "--exclude", MODEL, "--locked"]);
-    progress.build("Build the workspace", all.args(["--bins", "--tests"]))?;
+    all.arg("--bins").args(with_tests.then_some("--tests"));
+    progress.build("Build the workspace", &mut all)?;
     Ok(build::target_directory().join("debug/quorate-live"))
 }
 
 impl Test<'_> {
     /// Runs the tests of all crates except the one whose tests run optimised in a separate step.
-    pub(super) fn workspace(&mut self, ready: Option<&Ready>) -> Result<()> {
-        let arguments = [
-            "test",
-            "--workspace",
-            "--exclude",
-            MODEL,
-            "--locked",
-            "--no-fail-fast",
-        ];
-        let mut environment = Vec::new();
-        if let Some(ready) = ready {
-            let bundle = ready.bundle(build::KUBERNETES)?;
-            environment = vec![
-                ("QUORATE_BUNDLE", bundle.to_path_buf()),
-                ("QUORATE_ETCD", bundle.join("bin/etcd")),
-            ];
+    pub(super) fn workspace(&mut self) -> Result<()> {
+        let mut environment = terraform::moto(&mut self.progress, self.ci)?;
+        if self.obstacle.is_none() {
+            let etcd = self.bundle(conda::KUBERNETES[0])?.join("bin/etcd");
+            environment.push(("QUORATE_ETCD", etcd));
         }
         self.cargo_tests(
             "Build the tests",
             "Unit and snapshot tests",
-            &arguments,
-            // A skipped test passes and prints that it was skipped. The output is needed to count it.
-            &["--", "--show-output"],
+            &["--workspace", "--exclude", MODEL],
             &environment,
         )
     }
 
-    /// Runs everything that uses the simulated cluster, optimised: tests of plans and complete runs, the model checker with its full bounds, and the
-    /// simulation with thousands of seeds. The numbers of states and seeds are printed below the step.
+    /// Runs the tests of plans and complete runs in the simulated cluster, and the simulation with its default number of seeds.
+    pub(super) fn simulated(&mut self) -> Result<()> {
+        let tests = "--lib --test clusters --test simulation";
+        self.optimised("Runs in the simulated cluster", tests, &[])
+    }
+
+    /// Runs the model checker with its full bounds, and the simulation with many seeds. The numbers of states and seeds are printed below the step.
     pub(super) fn model(&mut self) -> Result<()> {
-        let arguments = [
-            "test",
-            "--profile",
-            "model",
-            "--package",
-            MODEL,
-            "--tests",
-            "--locked",
-            "--no-fail-fast",
-        ];
-        let environment = [
-            (
-                "QUORATE_MODEL",
-                PathBuf::from(if self.options.full { "full" } else { "whole" }),
-            ),
-            (
-                "QUORATE_SEEDS",
-                PathBuf::from(SEEDS[usize::from(self.options.full)]),
-            ),
-            // The simulation makes many small allocations. Larger caches for each thread reduce its time by a fifth.
-            (
-                "GLIBC_TUNABLES",
-                PathBuf::from("glibc.malloc.tcache_count=1000:glibc.malloc.tcache_max=65536"),
-            ),
-        ];
-        self.cargo_tests(
-            "Build the model",
-            "Model, simulation and runs in memory",
-            &arguments,
-            &["--", "--show-output"],
-            &environment,
-        )
+        let tests = "--test model --test bugs --test simulation";
+        let sizes = [("QUORATE_MODEL", "full"), ("QUORATE_SEEDS", "20000")];
+        self.optimised("Model checker and simulation", tests, &sizes)
     }
 
-    /// Builds tests, runs them, and counts the results in the output of cargo's test runner. `more` are arguments for the test runner only.
+    fn optimised(&mut self, title: &str, tests: &str, sizes: &[(&str, &str)]) -> Result<()> {
+        let mut arguments = vec!["--profile", "model", "--package", MODEL];
+        arguments.extend(tests.split(' '));
+        // The simulation makes many small allocations. Larger caches for each thread reduce its time by a fifth.
+        let caches = "glibc.malloc.tcache_count=1000:glibc.malloc.tcache_max=65536";
+        let variables = sizes.iter().copied().chain([("GLIBC_TUNABLES", caches)]);
+        let environment: Vec<_> = variables.map(|(name, text)| (name, text.into())).collect();
+        self.cargo_tests("Build the model", title, &arguments, &environment)
+    }
+
+    /// Builds tests, runs them, and counts the results in the output of cargo's test runner.
     fn cargo_tests(
         &mut self,
         build_title: &str,
         title: &str,
         arguments: &[&str],
-        more: &[&str],
         environment: &[(&str, PathBuf)],
     ) -> Result<()> {
+        let arguments = &[&["test", "--locked", "--no-fail-fast"], arguments].concat();
         let mut building = build::cargo(arguments);
         self.progress.build(build_title, building.arg("--no-run"))?;
         let mut tests = build::cargo(arguments);
-        tests.args(more);
+        // A skipped test passes and prints that it was skipped. The output is needed to count it.
+        tests.args(["--", "--show-output"]);
+        // In the simulation it would replay a single seed.
+        tests.env_remove("QUORATE_SEED");
         tests.envs(environment.iter().map(|(name, value)| (name, value)));
         let outcome = self.progress.run(title, &mut tests);
         let log = crate::progress::log_path(title)?;
@@ -110,7 +84,7 @@ impl Test<'_> {
         self.failures.extend(failures(&text));
         for what in text
             .lines()
-            .filter_map(|line| line.strip_prefix("SKIPPED: "))
+            .filter_map(|line| Some(line.split_once("SKIPPED: ")?.1))
         {
             self.skip(what.to_owned());
         }
@@ -123,7 +97,7 @@ impl Test<'_> {
         if let Err(error) = outcome {
             eprintln!("{error:#}");
             self.failures.push(format!("{title}: {error:#}"));
-            self.tally.failed = self.tally.failed.max(1);
+            self.tally.add(0, usize::from(failed == 0), 0);
         }
         Ok(())
     }

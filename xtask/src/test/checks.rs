@@ -1,17 +1,38 @@
-//! What needs no hosts and no tests of cargo's: format, lints, licences, the Ansible collection. Start at [`Test::checks`].
+//! What needs no hosts and no tests of cargo's: format, lints, licences, the Ansible collection. Start at [`Test::lints`].
 
-use std::process::Command;
+use std::{path::PathBuf, process::Command};
 
 use anyhow::Result;
 
 use super::Test;
-use crate::{build, pypi::Tool};
+use crate::{build, pypi::Tool, terraform};
 
 /// One Ansible that the collection is tested with.
 struct Ansible {
     tool: Tool,
     /// The environment variable with its path for live tests.
     variable: &'static str,
+}
+
+impl Ansible {
+    /// One of its programs, in the copy of the collection.
+    fn command(&self, name: &str) -> Command {
+        let (target, bin) = (build::target_directory(), self.tool.place().join("bin"));
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut command = Command::new(bin.join(name));
+        command
+            .current_dir(collection())
+            .env("PATH", format!("{}:{path}", bin.display()))
+            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("ANSIBLE_HOME", target.join("ansible-home"))
+            .env("ANSIBLE_COLLECTIONS_PATH", target.join("collections"));
+        command
+    }
+}
+
+/// The copy of the collection.
+fn collection() -> PathBuf {
+    build::target_directory().join("collections/ansible_collections/quorate/cluster")
 }
 
 /// The collection's tests in the main tier: the plugins, and the rounds that all playbooks share. Each play takes several seconds.
@@ -65,7 +86,7 @@ const DENY: Tool = Tool {
 
 impl Test<'_> {
     /// What needs no machine: format, lints, licences.
-    pub(super) fn checks(&mut self) -> Result<()> {
+    pub(super) fn lints(&mut self) -> Result<()> {
         self.progress
             .run("Format", &mut build::cargo(&["fmt", "--all", "--check"]))?;
         let lints = [
@@ -81,94 +102,91 @@ impl Test<'_> {
         self.licences()?;
         self.python()?;
         self.shell()?;
+        self.terraform(terraform::Tier::Quick)?;
         self.collection()
     }
 
-    /// The Ansible collection: its lint with the strictest profile, and its tests, which need no hosts.
+    /// The Ansible collection: its lint with the strictest profile, and the tests of its plugins.
     fn collection(&mut self) -> Result<()> {
-        if !self.ansible()? {
+        let newest = &ANSIBLES[0];
+        if !self.install(newest)? {
             return Ok(());
         }
-        let target = build::target_directory();
-        // Ansible knows a collection by the folders above it, and follows no link to it. `ansible-test` checks only what Git has, and Git has
-        // nothing below the target directory: so it is a repository of its own.
-        let collection = target.join("collections/ansible_collections/quorate/cluster");
-        let copy = format!(
-            "rm -rf '{0}' && mkdir -p '{0}' && cp -r '{1}/.' '{0}' && cd '{0}' && git init --quiet && git add --all",
-            collection.display(),
-            build::root().join("ansible").display()
-        );
-        self.progress.run(
-            "Copy the Ansible collection",
-            Command::new("sh").args(["-c", &copy]),
-        )?;
-        let program = |folder: &str, name: &str| {
-            let bin = target.join(folder).join("bin");
-            let path = std::env::var("PATH").unwrap_or_default();
-            let mut command = Command::new(bin.join(name));
-            command
-                .current_dir(&collection)
-                .env("PATH", format!("{}:{path}", bin.display()))
-                .env("PYTHONDONTWRITEBYTECODE", "1")
-                .env("ANSIBLE_HOME", target.join("ansible-home"))
-                .env("ANSIBLE_COLLECTIONS_PATH", target.join("collections"));
-            command
-        };
+        self.copy_collection()?;
         self.progress.run(
             "Lint of the Ansible collection",
-            program(ANSIBLES[0].tool.folder, "ansible-lint").args(["--offline", "--nocolor"]),
+            newest
+                .command("ansible-lint")
+                .args(["--offline", "--nocolor"]),
         )?;
-        self.tally.add(1, 0, 0);
         let sanity = SANITY.iter().flat_map(|test| ["--test", test]);
         self.progress.run(
             "Sanity of the Ansible collection",
-            program(ANSIBLES[0].tool.folder, "ansible-test")
+            newest
+                .command("ansible-test")
                 .arg("sanity")
                 .args(sanity)
-                .env("HOME", target.join("ansible-home")),
+                .env("HOME", build::target_directory().join("ansible-home")),
+        )?;
+        self.tally.add(2, 0, 0);
+        self.pytest(newest, &MAIN_TIER_TESTS)
+    }
+
+    /// All tests of the collection, which need no hosts, with each Ansible.
+    pub(super) fn whole_collection(&mut self) -> Result<()> {
+        if self.ansibles()?.is_none() {
+            return Ok(());
+        }
+        self.copy_collection()?;
+        ANSIBLES
+            .iter()
+            .try_for_each(|ansible| self.pytest(ansible, &["tests/unit"]))
+    }
+
+    /// Ansible knows a collection by the folders above it, and follows no link to it. `ansible-test` checks only what Git has, and Git has nothing
+    /// below the target directory: so it is a repository of its own.
+    fn copy_collection(&mut self) -> Result<()> {
+        let script = r#"rm -rf "$0" && mkdir -p "$0" && cp -r "$1/." "$0" && cd "$0" && git init --quiet && git add --all"#;
+        let mut copy = Command::new("sh");
+        copy.args(["-c", script])
+            .args([collection(), build::root().join("ansible")]);
+        self.progress.run("Copy the Ansible collection", &mut copy)
+    }
+
+    fn pytest(&mut self, ansible: &Ansible, tests: &[&str]) -> Result<()> {
+        let name = ansible.tool.name();
+        self.progress.run(
+            &format!("Tests of the Ansible collection with {name}"),
+            ansible
+                .command("pytest")
+                .args("-q -p no:cacheprovider -n 2 --dist worksteal".split(' '))
+                .args(tests)
+                .env("QUORATE_GUIDE", build::root().join("docs/guide")),
         )?;
         self.tally.add(1, 0, 0);
-        let (tested, tests) = if self.options.full {
-            (2, &["tests/unit"][..])
-        } else {
-            (1, &MAIN_TIER_TESTS[..])
-        };
-        for ansible in &ANSIBLES[..tested] {
-            let options = "-q -p no:cacheprovider -n 2 --dist worksteal".split(' ');
-            self.progress.run(
-                &format!(
-                    "Tests of the Ansible collection with {}",
-                    ansible.tool.name()
-                ),
-                program(ansible.tool.folder, "pytest")
-                    .args(options)
-                    .args(tests)
-                    .env("QUORATE_GUIDE", build::root().join("docs/guide")),
-            )?;
-            self.tally.add(1, 0, 0);
-        }
         Ok(())
     }
 
-    /// Installs every Ansible. `false`: one cannot be had here, which was said.
-    pub(super) fn ansible(&mut self) -> Result<bool> {
-        for Ansible { tool, .. } in &ANSIBLES {
-            if let Err(error) = tool.install(&mut self.progress) {
-                if self.ci {
-                    return Err(error);
-                }
-                self.progress.skip("The Ansible collection", "skipped");
-                self.skip(format!(
-                    "lint and tests of the Ansible collection: {error:#}"
-                ));
-                return Ok(false);
+    /// Installs every Ansible, and returns the environment variables with their paths. `None`: one cannot be had here, which was said.
+    pub(super) fn ansibles(&mut self) -> Result<Option<[(&'static str, PathBuf); 2]>> {
+        for ansible in &ANSIBLES {
+            if !self.install(ansible)? {
+                return Ok(None);
             }
         }
-        self.plays = ANSIBLES
-            .iter()
-            .map(|one| (one.variable, one.tool.place()))
-            .collect();
-        Ok(true)
+        Ok(Some(ANSIBLES.map(|one| (one.variable, one.tool.place()))))
+    }
+
+    /// `false`: it cannot be had here, which was said.
+    fn install(&mut self, ansible: &Ansible) -> Result<bool> {
+        match ansible.tool.install(&mut self.progress) {
+            Ok(()) => Ok(true),
+            Err(error) if self.ci => Err(error),
+            Err(error) => {
+                self.skip(format!("the Ansible collection: {error:#}"));
+                Ok(false)
+            }
+        }
     }
 
     /// Licences, bans and sources of every dependency.

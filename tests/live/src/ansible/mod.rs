@@ -1,0 +1,55 @@
+//! The Ansible collection.
+
+pub mod convert;
+pub mod day2;
+pub mod packages;
+pub mod site;
+
+use crate::catalogue::{Chain, DEFAULT, Need, PATCH_PAIR, Scenario, Tier};
+
+pub const CHAINS: &[Chain] = &[
+    Chain {
+        name: "ansible",
+        tier: Tier::Full,
+        kubernetes: DEFAULT,
+        needs: &[Need::Ansible],
+        scenarios: &[Scenario {
+            name: "ansible",
+            about: "the Ansible collection creates a cluster after killed plays; control-plane nodes join, but not while one is down; apply creates the same hosts",
+            run: site::run,
+        }],
+    },
+    Chain {
+        name: "ansible-convert",
+        tier: Tier::Full,
+        kubernetes: DEFAULT,
+        needs: &[Need::Ansible],
+        scenarios: &[Scenario {
+            name: "ansible-convert",
+            about: "under load at the old address: plays convert an existing cluster half way and back, stop at a remaining client, then finish",
+            run: convert::run,
+        }],
+    },
+    Chain {
+        name: "ansible-day2",
+        tier: Tier::Full,
+        kubernetes: PATCH_PAIR,
+        needs: &[Need::Ansible],
+        scenarios: &[Scenario {
+            name: "ansible-day2",
+            about: "plays renew certificates, run a command, reboot a control-plane node, upgrade to a patch release and remove a worker",
+            run: day2::run,
+        }],
+    },
+    Chain {
+        name: "ansible-packages",
+        tier: Tier::Full,
+        kubernetes: DEFAULT,
+        needs: &[Need::Ansible, Need::Packaging],
+        scenarios: &[Scenario {
+            name: "ansible-packages",
+            about: "plays create a cluster on Debian hosts from signed packages, not from forged ones, and after a power loss in apt; apply creates the same hosts",
+            run: packages::run,
+        }],
+    },
+];

@@ -1,0 +1,91 @@
+//! What is checked before a release: conformance, installation, the first pages of the manual, the last release.
+
+pub mod arm64;
+pub mod cargo_install;
+pub mod conformance;
+pub mod conformance_images;
+pub mod conformance_suite;
+pub mod earlier_release;
+pub mod readme;
+
+use crate::catalogue::{Chain, DEFAULT, Need, Scenario, Tier};
+
+pub const CHAINS: &[Chain] = &[
+    Chain {
+        name: "cargo-install",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "cargo-install",
+            about: "`cargo install` from a git URL gives a static program, whose quickstart works in an empty directory",
+            run: cargo_install::run,
+        }],
+    },
+    Chain {
+        name: "arm64",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[Need::Packaging],
+        scenarios: &[Scenario {
+            name: "arm64",
+            about: "packages and a bundle for arm64 have only programs for it, and these start in QEMU; no hosts",
+            run: arm64::run,
+        }],
+    },
+    Chain {
+        name: "conformance",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "conformance",
+            about: "Kubernetes' own conformance suite passes on three control-plane nodes and two workers",
+            run: conformance::run,
+        }],
+    },
+    Chain {
+        name: "earlier-release",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[Need::LastRelease],
+        scenarios: &[Scenario {
+            name: "earlier-release",
+            about: "the last release creates a cluster, and this one continues with it: status, plan, apply, one more worker",
+            run: earlier_release::run,
+        }],
+    },
+    Chain {
+        name: "readme",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "readme",
+            about: "README's first session, exactly as printed",
+            run: readme::run,
+        }],
+    },
+    Chain {
+        name: "guide",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "guide",
+            about: "the guide's cluster on this machine, exactly as printed",
+            run: readme::guide,
+        }],
+    },
+    Chain {
+        name: "quickstart",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "quickstart",
+            about: "README's first command in a fresh clone, cold but for the builds, and warm",
+            run: readme::quickstart,
+        }],
+    },
+];

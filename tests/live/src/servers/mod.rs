@@ -1,0 +1,8 @@
+//! Servers on this machine that stand in for those of others: package repositories, a registry, a cloud load balancer.
+
+pub mod apt_repository;
+pub mod file_server;
+pub mod nlb;
+pub mod official_repository;
+pub mod registry;
+pub mod rpm_repository;

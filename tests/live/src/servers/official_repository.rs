@@ -1,0 +1,212 @@
+//! The apt repositories of `components.source: official` on this machine, built from a bundle: Kubernetes', that of containerd's vendor, and a
+//! distribution with containerd 1. Start at [`OfficialRepositories::make`].
+
+use std::{
+    fs,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result};
+use quorate_local::Local;
+use serde_json::Value;
+
+use super::{
+    apt_repository::{
+        CONTAINERD_UNIT, Content, Key, POOL, Package, START_CONTAINERD, add_release,
+        as_only_source, of_kubernetes, publish, publish_suite,
+    },
+    file_server::FileServer,
+};
+use crate::{
+    harness::{bare::Bare, stage::Stage},
+    upgrade::minor::stops,
+};
+
+/// The revisions of containerd's package.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Revision {
+    First = 1,
+    /// Its daemon exits at once.
+    Broken = 2,
+    Fixed = 3,
+}
+
+/// The repositories, served until this is dropped.
+pub struct OfficialRepositories {
+    /// The version of the packages that hosts must choose. An older revision and a later patch release are there too, without files.
+    pub version: String,
+    /// The keys of the cluster file's group `components` that name these repositories, in flow style: `repository: …, key: …, containerd: { … }`.
+    pub components: String,
+    /// A shell script that makes the distribution's repository the only one of a host.
+    pub distribution: String,
+    /// The folder of Kubernetes' repository, its key, and the folder in which packages are built.
+    kubernetes: (PathBuf, Key, PathBuf),
+    /// The folder of the vendor's repository, its suite, and its key.
+    vendor: (PathBuf, String, Key),
+    _server: FileServer,
+}
+
+impl OfficialRepositories {
+    /// Builds the repositories in the case's directory, and serves them at the given address of this machine.
+    pub fn make(stage: &Stage, at: Ipv4Addr) -> Result<Self> {
+        let place = stage.directory.join("repositories");
+        let (root, makers) = (place.join("served"), place.join("making"));
+        let owner = Key::make(&place.join("owner"), "Kubernetes of these tests")?;
+        let vendor = Key::make(&place.join("vendor"), "Vendor of these tests")?;
+
+        let kubernetes = root.join(of_the_minor(stage)?).join("deb");
+        let version = format!("{}-2.1", stage.kubernetes());
+        let mut packages = of_kubernetes(&stage.bundle, &version)?;
+        packages.extend(decoys(stage, "1.1"));
+        for package in packages {
+            package.build(&makers, &kubernetes.join(POOL))?;
+        }
+        publish(&kubernetes, &owner, "now")?;
+
+        let base = base_of_hosts()?;
+        let release = fs::read_to_string(base.join("usr/lib/os-release"))?;
+        let suite = release
+            .lines()
+            .find_map(|line| line.strip_prefix("VERSION_CODENAME="))
+            .context("the hosts' system has a code name")?;
+        let vendors = root.join("linux/debian");
+        containerd_io(stage, &base, Revision::First)?.build(&makers, &vendors.join(POOL))?;
+        publish_suite(&vendors, suite, &vendor)?;
+
+        let distribution = root.join("debian");
+        Package::named("containerd", "1.6.20~ds1-1").build(&makers, &distribution.join(POOL))?;
+        publish(&distribution, &vendor, "now")?;
+
+        let server = FileServer::start(root, at)?;
+        let url = format!("http://{}", server.address);
+        Ok(Self {
+            version,
+            components: components(stage, &url, &owner, &vendor)?,
+            distribution: as_only_source(&format!("{url}/debian/"), &vendor.public()?),
+            kubernetes: (kubernetes, owner, makers),
+            vendor: (vendors, suite.to_owned(), vendor),
+            _server: server,
+        })
+    }
+
+    /// Publishes the packages of a later patch release, and returns their version.
+    pub fn add(&self, stage: &Stage, release: &str) -> Result<String> {
+        let (folder, owner, makers) = &self.kubernetes;
+        let bundle = stage.bundle.with_file_name(release);
+        add_release(folder, owner, makers, &bundle, release)
+    }
+
+    /// Publishes a revision of containerd.
+    pub fn update_containerd(&self, stage: &Stage, revision: Revision) -> Result<()> {
+        let (vendors, suite, vendor) = &self.vendor;
+        let package = containerd_io(stage, &base_of_hosts()?, revision)?;
+        package.build(&self.kubernetes.2, &vendors.join(POOL))?;
+        publish_suite(vendors, suite, vendor)
+    }
+}
+
+/// The URL path of the repositories of the bundle's minor version.
+pub fn of_the_minor(stage: &Stage) -> Result<String> {
+    let minor = stage.kubernetes().rsplit_once('.');
+    let (minor, _) = minor.context("the bundle has a version")?;
+    Ok(format!("core:/stable:/v{minor}"))
+}
+
+/// Empty packages that hosts must not choose: an older revision, and a later patch release.
+pub fn decoys(stage: &Stage, revision: &str) -> Vec<Package> {
+    let kubernetes = stage.kubernetes();
+    let versions = [
+        format!("{kubernetes}-{revision}"),
+        format!("{kubernetes}1-{revision}"),
+    ];
+    ["kubeadm", "kubectl", "kubelet"]
+        .into_iter()
+        .flat_map(|name| versions.iter().map(move |one| Package::named(name, one)))
+        .collect()
+}
+
+/// Writes the public keys into the case's directory, and returns the keys of `components` for the server at `url`.
+pub fn components(stage: &Stage, url: &str, owner: &Key, vendor: &Key) -> Result<String> {
+    let written = |name: &str, key: &Key| {
+        let file = stage.directory.join(name);
+        fs::write(&file, key.public()?)?;
+        anyhow::Ok(file.display().to_string())
+    };
+    Ok(format!(
+        "repository: '{url}', key: '{}', containerd: {{ repository: '{url}/linux', key: '{}' }}",
+        written("kubernetes.asc", owner)?,
+        written("containerd.asc", vendor)?
+    ))
+}
+
+/// Runs an upgrade that installs [`Revision::Broken`] on this host first, and checks its rollback.
+pub fn rolls_back_runtime(
+    stage: &mut Stage,
+    hosts: &Bare,
+    host: &str,
+    upgrade: &[&str],
+) -> Result<()> {
+    let programs = || hosts.run(host, "sha256sum /usr/bin/containerd /usr/bin/kubelet");
+    let before = programs()?;
+    stops(
+        stage,
+        upgrade,
+        &["restart containerd", "it was rolled back"],
+    )?;
+    stage.check_eq("it has its previous programs", &programs()?, &before);
+    let run = "systemctl is-active containerd && systemctl is-active kubelet";
+    stage.check("and they run", hosts.holds(host, run));
+    Ok(())
+}
+
+/// Checks that a host runs the fixed revision of containerd, and has the CNI plugins of that release. `version` prints that of a package.
+pub fn check_runtime(stage: &mut Stage, hosts: &Bare, host: &str, version: &str, release: &str) {
+    let patch = release.rsplit('.').next().unwrap_or_default();
+    let runs = "readlink /proc/$(systemctl show --value -p MainPID containerd)/exe | grep -x /usr/bin/containerd";
+    let script = format!(
+        "{version} containerd.io | grep -e -3$ && {version} kubernetes-cni | grep -e -{patch}.1$ && {runs}"
+    );
+    let what = format!("{host} runs the new containerd, and has the new CNI plugins");
+    stage.check(&what, hosts.holds(host, &script));
+}
+
+/// The files of the system that local hosts boot.
+pub fn base_of_hosts() -> Result<PathBuf> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async { Ok(Local::from_env(None)?.base(|_| {}).await?.rootfs()) })
+}
+
+/// A package like Docker's: it has its own runc in place of the distribution's, and its configuration disables CRI.
+pub fn containerd_io(stage: &Stage, base: &Path, revision: Revision) -> Result<Package> {
+    let manifest: Value = serde_json::from_slice(&fs::read(stage.bundle.join("manifest.json"))?)?;
+    let mut files = manifest["files"].as_array().into_iter().flatten();
+    let version = files
+        .find(|file| file["path"] == "bin/containerd")
+        .and_then(|file| file["version"].as_str())
+        .context("the bundle has containerd")?;
+    let version = format!("{}-{}", version.trim_start_matches('v'), revision as u8);
+    let mut package = Package::named("containerd.io", &version);
+    for name in ["containerd", "containerd-shim-runc-v2", "ctr"] {
+        let program = match (name, revision) {
+            ("containerd", Revision::Broken) => Content::Text("#!/bin/sh\nexit 1\n"),
+            _ => Content::File(stage.bundle.join("bin").join(name)),
+        };
+        package = package.with(program, &format!("usr/bin/{name}"), 0o755);
+    }
+    let runc = Content::File(base.join("usr/sbin/runc"));
+    let config = Content::Text("disabled_plugins = [\"cri\"]\n");
+    let unit = Content::Text(CONTAINERD_UNIT);
+    package = package
+        .with(runc, "usr/bin/runc", 0o755)
+        .with(config, "etc/containerd/config.toml", 0o644)
+        .with(unit, "usr/lib/systemd/system/containerd.service", 0o644);
+    package.configuration = vec!["etc/containerd/config.toml"];
+    package.fields =
+        "Provides: containerd, runc\nConflicts: containerd, runc\nReplaces: containerd, runc\n"
+            .into();
+    package.after = Some(START_CONTAINERD);
+    Ok(package)
+}

@@ -1,0 +1,269 @@
+//! A registry for test hosts that serves a bundle's images under their official names, read-only. Start at [`Registry::start`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    path::{Path, PathBuf},
+    process::Command,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::harness::{foreign::official_names, stage::Stage};
+
+const REQUEST_WITHIN: Duration = Duration::from_secs(10);
+
+/// The image with Flannel's CNI plugin that official components name.
+const FLANNEL_PLUGIN: &str = "flannel-io/flannel-cni-plugin:v1.9.1-flannel1";
+
+/// Pulled repositories by client address.
+type Pulled = Arc<Mutex<BTreeMap<IpAddr, BTreeSet<String>>>>;
+
+/// Serves images until it is dropped.
+pub struct Registry {
+    address: SocketAddr,
+    pulled: Pulled,
+    ends: Arc<AtomicBool>,
+    serving: Option<thread::JoinHandle<()>>,
+}
+
+/// The served images: the folder with blobs by digest, the manifest's digest and media type by `REPOSITORY:TAG`, and media types by digest.
+struct Images {
+    blobs: PathBuf,
+    tags: BTreeMap<String, (String, String)>,
+    media_types: BTreeMap<String, String>,
+}
+
+impl Registry {
+    /// Serves all images of the bundle at the given address of this machine.
+    pub fn start(stage: &Stage, at: Ipv4Addr) -> Result<Self> {
+        Self::serve(Images::unpack(stage)?, at)
+    }
+
+    /// Like [`Self::start`], and also serves the images of another version's bundle.
+    pub fn start_with(stage: &mut Stage, at: Ipv4Addr, version: &str) -> Result<Self> {
+        let mut images = stage.with_bundle(version, Images::unpack)?;
+        let own = Images::unpack(stage)?;
+        images.tags.extend(own.tags);
+        images.media_types.extend(own.media_types);
+        Self::serve(images, at)
+    }
+
+    fn serve(images: Images, at: Ipv4Addr) -> Result<Self> {
+        let listener = TcpListener::bind((at, 0)).context("the hosts' bridge has that address")?;
+        let address = listener.local_addr()?;
+        let (pulled, ends) = (Pulled::default(), Arc::new(AtomicBool::new(false)));
+        let (record, ended) = (Arc::clone(&pulled), Arc::clone(&ends));
+        let serving = thread::spawn(move || {
+            thread::scope(|scope| {
+                for client in listener.incoming().flatten() {
+                    if ended.load(Ordering::SeqCst) {
+                        return;
+                    }
+                    let (images, record) = (&images, &record);
+                    // containerd repeats a request whose connection ended early.
+                    scope.spawn(move || images.answer(&client, record).ok());
+                }
+            });
+        });
+        Ok(Self {
+            address,
+            pulled,
+            ends,
+            serving: Some(serving),
+        })
+    }
+
+    /// Its URL, for `components.mirrors`.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// A script that configures this registry on a host as containerd's mirror of every registry.
+    pub fn as_mirror(&self) -> String {
+        format!(
+            "mkdir -p /etc/containerd/certs.d/_default
+             printf '[host.\"http://{}\"]\\ncapabilities = [\"pull\", \"resolve\"]\\n' >/etc/containerd/certs.d/_default/hosts.toml",
+            self.address
+        )
+    }
+
+    /// Repositories from which that host has pulled a manifest.
+    pub fn pulled_by(&self, host: Ipv4Addr) -> BTreeSet<String> {
+        let pulled = self.pulled.lock().unwrap_or_else(PoisonError::into_inner);
+        pulled.get(&host.into()).cloned().unwrap_or_default()
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        self.ends.store(true, Ordering::SeqCst);
+        // Connect once, so that the blocked accept loop notices the end.
+        drop(TcpStream::connect(self.address));
+        if let Some(serving) = self.serving.take() {
+            let _it_panicked = serving.join();
+        }
+    }
+}
+
+impl Images {
+    fn unpack(stage: &Stage) -> Result<Self> {
+        let root = stage.directory.join("registry");
+        let mut images = Self {
+            blobs: root.join("blobs/sha256"),
+            tags: BTreeMap::new(),
+            media_types: BTreeMap::new(),
+        };
+        fs::create_dir_all(&root)?;
+        let names = official_names(stage)?;
+        for archive in fs::read_dir(stage.bundle.join("images"))? {
+            let unpacked = Command::new("tar")
+                .arg("-xf")
+                .arg(archive?.path())
+                .arg("-C")
+                .arg(&root)
+                .status()?;
+            ensure!(unpacked.success(), "an archive of the bundle is unpacked");
+            let index: Value = serde_json::from_slice(&fs::read(root.join("index.json"))?)?;
+            for manifest in index["manifests"].as_array().context("it has manifests")? {
+                let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+                let own = text(&manifest["annotations"]["io.containerd.image.name"]);
+                let official = names.get(&own).context("the image has an official name")?;
+                let (_, path) = official
+                    .split_once('/')
+                    .context("the name has a registry")?;
+                let (digest, kind) = (text(&manifest["digest"]), text(&manifest["mediaType"]));
+                images.media_types.insert(digest.clone(), kind.clone());
+                images.tags.insert(path.to_owned(), (digest, kind));
+            }
+        }
+        images.add_flannel_plugin(stage)?;
+        Ok(images)
+    }
+
+    /// Adds the image with Flannel's CNI plugin. The official one has `cp` and `/flannel`; this one is Flannel's image with one more layer.
+    fn add_flannel_plugin(&mut self, stage: &Stage) -> Result<()> {
+        let mut tags = self.tags.iter();
+        let flannel = tags.find(|(name, _)| name.starts_with("flannel-io/flannel:"));
+        let (digest, kind) = flannel.context("the bundle has Flannel")?.1.clone();
+        let read = |digest: &str| -> Result<Value> {
+            Ok(serde_json::from_slice(&fs::read(self.blob(digest))?)?)
+        };
+        let mut manifest = read(&digest)?;
+        let mut config = read(manifest["config"]["digest"].as_str().unwrap_or_default())?;
+        let tar = Command::new("tar")
+            .args(["--owner=0", "--group=0", "--mode=755", "-chf", "-", "-C"])
+            .arg(stage.bundle.join("cni"))
+            .arg("flannel")
+            .output()?;
+        ensure!(tar.status.success(), "the bundle has Flannel's plugin");
+        let layer = self.store(&tar.stdout, "application/vnd.oci.image.layer.v1.tar")?;
+        let push = |list: &mut Value, item: Value| {
+            list.as_array_mut()
+                .map(|list| list.push(item))
+                .context("an image has layers")
+        };
+        push(&mut config["rootfs"]["diff_ids"], layer["digest"].clone())?;
+        config["history"] = json!([]);
+        push(&mut manifest["layers"], layer)?;
+        let config_kind = "application/vnd.oci.image.config.v1+json";
+        manifest["config"] = self.store(config.to_string().as_bytes(), config_kind)?;
+        let stored = self.store(manifest.to_string().as_bytes(), &kind)?;
+        let digest = stored["digest"].as_str().unwrap_or_default().to_owned();
+        self.media_types.insert(digest.clone(), kind.clone());
+        self.tags.insert(FLANNEL_PLUGIN.to_owned(), (digest, kind));
+        Ok(())
+    }
+
+    /// Adds a blob, and returns its descriptor.
+    fn store(&self, bytes: &[u8], kind: &str) -> Result<Value> {
+        let new = self.blobs.join("new");
+        fs::write(&new, bytes)?;
+        let sum = String::from_utf8(Command::new("sha256sum").arg(&new).output()?.stdout)?;
+        let digest = format!(
+            "sha256:{}",
+            sum.get(..64).context("sha256sum prints a hash")?
+        );
+        fs::rename(new, self.blob(&digest))?;
+        Ok(json!({ "mediaType": kind, "digest": digest, "size": bytes.len() }))
+    }
+
+    /// Answers every request of one connection.
+    fn answer(&self, client: &TcpStream, pulled: &Pulled) -> Result<()> {
+        client.set_read_timeout(Some(REQUEST_WITHIN))?;
+        let from = client.peer_addr()?.ip();
+        let mut lines = BufReader::new(client.try_clone()?).lines();
+        while let Some(request) = lines.next().transpose()? {
+            for line in lines.by_ref() {
+                if line?.is_empty() {
+                    break;
+                }
+            }
+            let mut words = request.split(' ');
+            let (method, path) = (
+                words.next().unwrap_or_default(),
+                words.next().unwrap_or_default(),
+            );
+            let path = path.split('?').next().unwrap_or_default();
+            let mut client = client;
+            let Some((digest, kind, repository)) = self.find(path) else {
+                write!(
+                    client,
+                    "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
+                )?;
+                continue;
+            };
+            let mut file = fs::File::open(self.blob(&digest))?;
+            write!(
+                client,
+                "HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nDocker-Content-Digest: {digest}\r\nContent-Length: {}\r\n\r\n",
+                file.metadata()?.len()
+            )?;
+            if method == "GET" {
+                std::io::copy(&mut file, &mut client)?;
+                if let Some(repository) = repository {
+                    let mut pulled = pulled.lock().unwrap_or_else(PoisonError::into_inner);
+                    pulled.entry(from).or_default().insert(repository);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn blob(&self, digest: &str) -> PathBuf {
+        let (_, hash) = digest.split_once(':').unwrap_or_default();
+        // Only the last path component, so that a requested digest cannot refer to another folder.
+        self.blobs
+            .join(Path::new(hash).file_name().unwrap_or_default())
+    }
+
+    /// The digest and media type for a request path, and the repository if it is a manifest.
+    fn find(&self, path: &str) -> Option<(String, String, Option<String>)> {
+        let path = path.strip_prefix("/v2/")?;
+        if let Some((_, digest)) = path.rsplit_once("/blobs/") {
+            let kind = "application/octet-stream".to_owned();
+            return self
+                .blob(digest)
+                .is_file()
+                .then(|| (digest.to_owned(), kind, None));
+        }
+        let (repository, reference) = path.rsplit_once("/manifests/")?;
+        let (digest, kind) = match self.media_types.get_key_value(reference) {
+            Some((digest, kind)) => (digest, kind),
+            None => {
+                let (digest, kind) = self.tags.get(&format!("{repository}:{reference}"))?;
+                (digest, kind)
+            }
+        };
+        Some((digest.clone(), kind.clone(), Some(repository.to_owned())))
+    }
+}
