@@ -23,24 +23,24 @@ const NAME: &str = "live-bad";
 const SUBNET: &str = "172.31.63.0/24";
 const HOSTS: [&str; 2] = ["cp-1", "lb-1"];
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, SUBNET, &[("cp-1", 11), ("lb-1", 201)])?;
-    let case = Case {
+    let faults = Faults {
         file: File::new(stage, &hosts)?,
         hosts,
     };
-    case.keys(stage)?;
-    case.logins(stage)?;
-    case.not_ours(stage)?;
-    case.ports(stage)?;
-    case.disk(stage)?;
-    case.names(stage)?;
-    case.bundles(stage)?;
-    case.frozen(stage)?;
-    case.silent_balancer(stage)?;
-    nobody(stage, &case.file)?;
-    case.full_disk(stage)?;
+    faults.keys(stage)?;
+    faults.logins(stage)?;
+    faults.not_ours(stage)?;
+    faults.ports(stage)?;
+    faults.disk(stage)?;
+    faults.names(stage)?;
+    faults.bundles(stage)?;
+    faults.frozen(stage)?;
+    faults.silent_balancer(stage)?;
+    nobody(stage, &faults.file)?;
+    faults.full_disk(stage)?;
     Ok(())
 }
 
@@ -82,12 +82,12 @@ impl File {
     }
 }
 
-struct Case {
+struct Faults {
     file: File,
     hosts: Bare,
 }
 
-impl Case {
+impl Faults {
     /// Applies the file. Checks that it is refused with this exit code and these words, and that no host has changed.
     fn refused(
         &self,
@@ -439,7 +439,7 @@ fn says(stage: &mut Stage, what: &str, text: &str, words: &[&str]) {
 
 /// Runs Quorate as an unprivileged user who cannot write the state directory.
 fn nobody(stage: &mut Stage, file: &File) -> Result<()> {
-    // That user can read neither the binary nor this case's directory in their original places.
+    // That user can read neither the binary nor this scenario's directory in their original places.
     let theirs = tempfile::Builder::new()
         .prefix("quorate-nobody-")
         .tempdir()?;

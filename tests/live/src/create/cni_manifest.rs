@@ -19,7 +19,7 @@ const HOSTS: [(&str, u8); 2] = [("cp-1", 11), ("lb-1", 201)];
 const DEFINITION_COUNT: usize = 50;
 const PROPERTY_COUNT: usize = 1_800;
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, &format!("{NETWORK}.0/24"), &HOSTS)?;
     let file = &cluster_file(stage, &hosts, "flannel")?;

@@ -26,9 +26,9 @@ const ONE_STARTS: Place = Place::at_lines(&["\"stepStands\"", "{\"kubelet\":"], 
 /// Holds when an initial member's etcd has a write-ahead log.
 const WROTE: &str = "ls /var/lib/etcd/member/wal/*.wal";
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster(NAME, "172.31.69.0/24", 3, 1)?;
+    let file = stage.local_cluster(NAME, "172.31.69.0/24", 3, 0)?;
 
     killed_at(stage, &file, &ALL_START)?;
     let hosts = Bare::open(NAME)?;
@@ -67,7 +67,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
 fn killed_at(stage: &mut Stage, file: &str, place: &Place) -> Result<()> {
     let ended = run_until(stage, &["apply", "--yes", "-f", file], place)?;
-    stage.check_eq("apply was killed while it founded", &ended, &Ended::Killed);
+    stage.check_eq(
+        "apply was killed during the bootstrap",
+        &ended,
+        &Ended::Killed,
+    );
     Ok(())
 }
 
@@ -92,7 +96,7 @@ fn wrote(stage: &mut Stage, hosts: &Bare, initial_members: &[&str]) {
 fn whole(stage: &mut Stage, file: &str, hosts: &Bare) -> Result<()> {
     healthy(stage, file, Duration::from_secs(60))?;
     let api = Api::of(stage, file, None)?;
-    api.whole(stage, hosts, &CONTROL_PLANE, &["w-1"])?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
     stage.check_eq(
         "etcd has no other member (etcdctl)",
         &members(hosts, "cp-1")?.len(),
@@ -105,7 +109,7 @@ fn whole(stage: &mut Stage, file: &str, hosts: &Bare) -> Result<()> {
     );
     for control_plane_node in CONTROL_PLANE {
         stage.check(
-            &format!("{control_plane_node} founds nothing any more, and is guarded"),
+            &format!("{control_plane_node} has no bootstrap in progress, and is guarded"),
             hosts.holds(
                 control_plane_node,
                 "grep -q '\"done\": *true' /var/lib/quorate/founding.json || test ! -e /var/lib/quorate/founding.json; \

@@ -26,7 +26,7 @@ const HOSTS: [(&str, u8); 5] = [
     ("lb-1", 201),
 ];
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, SUBNET, &HOSTS)?;
     let ops = operators_key(stage)?;
@@ -39,7 +39,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     one_by_one(stage, &plan);
     forget(stage)?;
 
-    // From here the case runs the guide's commands: pin the keys after a typed yes, plan, and apply.
+    // From here the scenario runs the guide's commands: pin the keys after a typed yes, plan, and apply.
     let directory = stage.directory.clone();
     let reading = Reading {
         words: &[("prod", NAME)],
