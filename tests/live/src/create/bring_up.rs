@@ -1,5 +1,5 @@
-//! The main use case: `quorate apply` bootstraps three control-plane nodes together, and kubectl and etcdctl check the result. Then drills run, and
-//! all hosts are powered off and on.
+//! The main use case: `quorate apply` bootstraps three control-plane nodes together, and starts them again after all hosts were off. kubectl and
+//! etcdctl check the result.
 
 use std::{fs, io::Read as _, os::unix::fs::PermissionsExt, time::Duration};
 
@@ -7,70 +7,33 @@ use anyhow::{Context, Result};
 use flate2::read::MultiGzDecoder;
 use serde_json::Value;
 
-use crate::{harness::stage::Stage, maintenance::certificates};
+use super::cluster::{Cluster, HOSTS};
+use crate::harness::stage::Stage;
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.cluster("live.yaml");
-    let file = file.display().to_string();
-    let bundle = stage.bundle.display().to_string();
-    stage.succeed(&[
-        "init",
-        "--name",
-        "live-up",
-        "--masters",
-        "3",
-        "--workers",
-        "1",
-        "--bundle",
-        &bundle,
-        &file,
-    ])?;
-    stage.settle_in("172.31.61.0/24", &file)?;
-    stage.without_backups(&file)?;
-    stage.with_balancer_host(&file)?;
-
-    let plan = stage.json(&["plan", "-f", &file, "-o", "json"])?;
-    let stages = plan["planning"]["plan"]["stages"]
-        .as_array()
-        .map_or(0, Vec::len);
-    stage.check("a plan is made before there is a machine", stages > 5);
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-
-    let kubeconfig = stage.directory.join("kubeconfig");
-    stage.succeed(&[
-        "kubeconfig",
-        "-f",
-        &file,
-        "--out",
-        &kubeconfig.display().to_string(),
-    ])?;
-    let mode = fs::metadata(&kubeconfig)?.permissions().mode() & 0o777;
+/// Checks what `apply` has created.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, kubeconfig) = (&cluster.file, &cluster.api.kubeconfig);
+    let mode = fs::metadata(kubeconfig)?.permissions().mode() & 0o777;
     stage.check_eq("the kubeconfig is for its owner only", &mode, &0o600);
-    judge(stage, &file, &kubeconfig)?;
-    ports(stage, &file)?;
-    nothing_to_do(stage, &file)?;
-    no_secrets(stage)?;
-
-    certificates::renewed(stage, &file)?;
-
-    drill(stage, &file, &["power-loss", "--target", "leader"])?;
-    // A drill refuses to start unless the cluster is healthy.
-    healthy(stage, &file, Duration::from_secs(60))?;
-    drill(stage, &file, &["freeze", "--target", "leader"])?;
-    healthy(stage, &file, Duration::from_secs(60))?;
-
-    // All hosts are off and their disks are kept, as after a reboot of this machine.
-    for host in ["cp-1", "cp-2", "cp-3", "w-1", "lb-1"] {
-        stage.succeed(&["local", "power-off", host, "-f", &file])?;
-    }
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    healthy(stage, &file, Duration::from_secs(120))?;
-    judge(stage, &file, &kubeconfig)?;
-    nothing_to_do(stage, &file)
+    judge(stage, file, kubeconfig)?;
+    ports(stage, file)?;
+    nothing_to_do(stage, file)?;
+    no_secrets(stage)
 }
 
-/// Checks the cluster with kubectl and etcdctl.
+/// All hosts are off and their disks are kept, as after a reboot of this machine.
+pub fn power_cycle(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let file = &cluster.file;
+    for host in HOSTS {
+        stage.succeed(&["local", "power-off", host, "-f", file])?;
+    }
+    stage.succeed(&["apply", "--yes", "-f", file])?;
+    healthy(stage, file, Duration::from_secs(120))?;
+    judge(stage, file, &cluster.api.kubeconfig)?;
+    nothing_to_do(stage, file)
+}
+
+/// Checks a cluster with the nodes and the subnet of [`Cluster`], with kubectl and etcdctl.
 pub fn judge(stage: &mut Stage, file: &str, kubeconfig: &std::path::Path) -> Result<()> {
     let question = [
         "auth",

@@ -1,48 +1,29 @@
 //! `quorate apply` is killed with SIGKILL at a sample of its steps, and started again each time. The final cluster equals that of an undisturbed run.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 
 use super::bring_up;
 use crate::harness::{kill::until_done, stage::Stage};
 
-/// The plan has about fifty steps, and a run completes at most nine of them.
-const KILLS_MIN: usize = 5;
+const STEPS_APART: usize = 5;
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.cluster("live.yaml").display().to_string();
-    let bundle = stage.bundle.display().to_string();
-    stage.succeed(&[
-        "init",
-        "--name",
-        "live-kill",
-        "--masters",
-        "3",
-        "--workers",
-        "1",
-        "--bundle",
-        &bundle,
-        &file,
-    ])?;
-    stage.settle_in("172.31.61.0/24", &file)?;
-    stage.without_backups(&file)?;
-    stage.with_balancer_host(&file)?;
-    let kills = until_done(stage, &["apply", "--yes", "-f", &file], 5)?;
+/// The plan has more than fifty steps. A run is killed at its ninth step or earlier, and each of the five hosts may then complete another one.
+const KILLS_MIN: usize = 3;
+
+/// Creates the cluster of this file.
+pub fn apply(stage: &mut Stage, file: &str) -> Result<()> {
+    let kills = until_done(stage, &["apply", "--yes", "-f", file], STEPS_APART)?;
     stage.check(
         &format!("there were at least {KILLS_MIN} kills (seen {kills})"),
         kills >= KILLS_MIN,
     );
-    bring_up::healthy(stage, &file, Duration::from_secs(120))?;
-    let kubeconfig = stage.directory.join("kubeconfig");
-    stage.succeed(&[
-        "kubeconfig",
-        "-f",
-        &file,
-        "--out",
-        &kubeconfig.display().to_string(),
-    ])?;
-    bring_up::judge(stage, &file, &kubeconfig)?;
-    bring_up::nothing_to_do(stage, &file)
+    bring_up::healthy(stage, file, Duration::from_secs(120))
+}
+
+/// Checks the result of [`apply`] like that of an undisturbed run.
+pub fn check(stage: &mut Stage, file: &str, kubeconfig: &Path) -> Result<()> {
+    bring_up::judge(stage, file, kubeconfig)?;
+    bring_up::nothing_to_do(stage, file)
 }

@@ -1,73 +1,46 @@
 //! A cluster that Quorate bootstrapped is compatible with kubeadm. Stock kubeadm commands join hosts, renew its certificates, plan its upgrade and
 //! remove hosts, and they write the same files as Quorate.
 //!
-//! One worker is the spare host. `kubeadm reset` removes it, and kubeadm alone joins it again as a worker and as a control-plane node.
+//! The worker is the spare host. `kubeadm reset` removes it, and kubeadm alone joins it again as a worker and as a control-plane node.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, Result};
 use quorate_testkit::conform::Happened;
 
-use super::bring_up::healthy;
-use crate::harness::{
-    bare::Bare,
-    judge::{Api, voters},
-    stage::Stage,
+use super::{
+    bring_up::healthy,
+    cluster::{CONTROL_PLANE, Cluster, HOSTS, NAME, WORKER as SPARE},
 };
+use crate::harness::{judge::voters, stage::Stage};
 
-const NAME: &str = "live-kin";
-const SUBNET: &str = "172.31.65.0/24";
-const ENDPOINT: &str = "api.live-kin.internal:6443";
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
-const SPARE: &str = "w-2";
+const ENDPOINT: &str = "api.live-up.internal:6443";
 
 /// Preflight check of kubeadm that fails on hosts in namespaces, where the kernel's configuration cannot be read.
 pub const IGNORED: &str = "--ignore-preflight-errors=SystemVerification";
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster(NAME, SUBNET, 3, 2)?;
-    listed_first(stage, &file)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let hosts = Bare::open(NAME)?;
-    let api = Api::of(stage, &file, None)?;
-    api.whole(stage, &hosts, &CONTROL_PLANE, &["w-1", SPARE])?;
+/// Runs this scenario. It opens all ports between the hosts, so it is the last of its chain.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     // kubeadm is going to turn a worker into a control-plane node, and the rules of the cluster file block workers from etcd.
-    hosts.open_all()?;
-    let kin = Kin { file, hosts, api };
-    kin.configuration(stage)?;
-    kin.worker(stage)?;
-    kin.control_plane(stage)?;
-    kin.back(stage)?;
-    kin.certificates(stage)?;
-    kin.upgrade(stage)?;
-    kin.reboot(stage)
+    cluster.hosts.open_all()?;
+    let kubeadm = Kubeadm { cluster };
+    kubeadm.configuration(stage)?;
+    kubeadm.worker(stage)?;
+    kubeadm.control_plane(stage)?;
+    kubeadm.back(stage)?;
+    kubeadm.certificates(stage)?;
+    kubeadm.upgrade(stage)?;
+    kubeadm.reboot(stage)
 }
 
-/// Checks that a plan lists the settings of this machine that local hosts change, and only if they have to change.
-fn listed_first(stage: &mut Stage, file: &str) -> Result<()> {
-    const SETTING: &str = "fs.inotify.max_user_instances";
-    let now = std::fs::read_to_string("/proc/sys/fs/inotify/max_user_instances")?;
-    let changes = now.trim().parse::<u64>()? < 8192;
-    let plan = crate::harness::stage::said(&stage.quorate(&["plan", "-f", file])?);
-    stage.check_eq(
-        "a plan lists what would change on this machine",
-        &plan.contains(SETTING),
-        &changes,
-    );
-    Ok(())
+struct Kubeadm<'a> {
+    cluster: &'a Cluster,
 }
 
-struct Kin {
-    file: String,
-    hosts: Bare,
-    api: Api,
-}
-
-impl Kin {
-    /// Runs a command on a host as a check. The case continues after a failure.
+impl Kubeadm<'_> {
+    /// Runs a command on a host as a check. The scenario continues after a failure.
     fn works(&self, stage: &mut Stage, host: &str, what: &str, script: &str) -> Option<String> {
-        let said = self.hosts.run(host, script);
+        let said = self.cluster.hosts.run(host, script);
         stage.check(&format!("{what} on {host}"), said.is_ok());
         match said {
             Ok(said) => Some(said),
@@ -80,7 +53,7 @@ impl Kin {
 
     /// Checks the configuration that kubeadm stores in the cluster for later commands.
     fn configuration(&self, stage: &mut Stage) -> Result<()> {
-        let config = self.api.kubectl(
+        let config = self.cluster.api.kubectl(
             stage,
             &[
                 "-n",
@@ -94,7 +67,7 @@ impl Kin {
         )?;
         for words in [
             "kind: ClusterConfiguration",
-            "controlPlaneEndpoint: api.live-kin.internal:6443",
+            &format!("controlPlaneEndpoint: {ENDPOINT}"),
             "kubernetesVersion: v1.35.4",
             "podSubnet: 10.244.0.0/16",
             "serviceSubnet: 10.96.0.0/12",
@@ -111,7 +84,7 @@ impl Kin {
             "kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system get cm kubeadm-config \
              -o 'jsonpath={.data.ClusterConfiguration}' >/tmp/cluster.yaml; kubeadm config images list --config /tmp/cluster.yaml",
         ) {
-            let there = self.hosts.run("cp-1", "ctr -n k8s.io images ls -q")?;
+            let there = self.cluster.hosts.run("cp-1", "ctr -n k8s.io images ls -q")?;
             let missing: Vec<&str> = images
                 .lines()
                 .filter(|image| !there.lines().any(|one| one == *image))
@@ -133,7 +106,9 @@ impl Kin {
             "`kubeadm reset`",
             "kubeadm reset -f 2>&1; rm -f /etc/cni/net.d/*; ip link del cni0 2>/dev/null || true; ip link del flannel.1 2>/dev/null || true",
         );
-        self.api.kubectl(stage, &["delete", "node", SPARE])?;
+        self.cluster
+            .api
+            .kubectl(stage, &["delete", "node", SPARE])?;
         Ok(())
     }
 
@@ -152,8 +127,8 @@ impl Kin {
             printed.contains(&format!("kubeadm join {ENDPOINT}")),
         );
         // These hosts have no default route, from which the kubelet would take its address. So the administrator sets the address.
-        let address = self.hosts.address(SPARE)?;
-        self.hosts.run(
+        let address = self.cluster.hosts.address(SPARE)?;
+        self.cluster.hosts.run(
             SPARE,
             &format!("echo 'KUBELET_EXTRA_ARGS=--node-ip={address}' >/etc/default/kubelet"),
         )?;
@@ -169,22 +144,19 @@ impl Kin {
             "stock `kubeadm join` of a worker",
             &format!("{join} --node-name {SPARE} {IGNORED} 2>&1"),
         );
-        self.ready(
-            stage,
-            "the worker that kubeadm joined is Ready",
-            &["w-1", SPARE],
-        );
+        self.ready(stage, "the worker that kubeadm joined is Ready");
         self.take_out(stage)
     }
 
-    fn ready(&self, stage: &mut Stage, what: &str, workers: &[&str]) {
-        let wanted: BTreeSet<String> = [&CONTROL_PLANE[..], workers]
-            .concat()
-            .iter()
-            .map(|name| (*name).to_owned())
-            .collect();
+    /// Waits until the spare host and all other nodes are Ready.
+    fn ready(&self, stage: &mut Stage, what: &str) {
+        let nodes = CONTROL_PLANE.into_iter().chain([SPARE]);
+        let wanted: BTreeSet<String> = nodes.map(str::to_owned).collect();
         stage.wait(what, Duration::from_secs(120), |stage| {
-            self.api.ready(stage).is_ok_and(|ready| ready == wanted)
+            self.cluster
+                .api
+                .ready(stage)
+                .is_ok_and(|ready| ready == wanted)
         });
     }
 
@@ -198,11 +170,11 @@ impl Kin {
                 "kubeadm init phase upload-certs --upload-certs 2>/dev/null | tail -n 1",
             )
             .context("there is a certificate key")?;
-        self.hosts.run(
+        self.cluster.hosts.run(
             SPARE,
             "for image in /var/lib/quorate/bundles/*/images/*.tar; do ctr -n k8s.io images import $image >/dev/null; done",
         )?;
-        let address = self.hosts.address(SPARE)?;
+        let address = self.cluster.hosts.address(SPARE)?;
         self.works(
             stage,
             SPARE,
@@ -216,13 +188,9 @@ impl Kin {
         stage.wait(
             "etcd has a fourth voter (etcdctl)",
             Duration::from_secs(60),
-            |_| voters(&self.hosts, "cp-1").is_ok_and(|seen| seen == four),
+            |_| voters(&self.cluster.hosts, "cp-1").is_ok_and(|seen| seen == four),
         );
-        self.ready(
-            stage,
-            "the control-plane node that kubeadm joined is Ready",
-            &["w-1", SPARE],
-        );
+        self.ready(stage, "the control-plane node that kubeadm joined is Ready");
         for name in [
             "kube-apiserver",
             "kube-controller-manager",
@@ -236,7 +204,7 @@ impl Kin {
         stage.wait(
             "`kubeadm reset` took it out of etcd",
             Duration::from_secs(60),
-            |_| voters(&self.hosts, "cp-1").is_ok_and(|seen| seen == three),
+            |_| voters(&self.cluster.hosts, "cp-1").is_ok_and(|seen| seen == three),
         );
         Ok(())
     }
@@ -245,9 +213,10 @@ impl Kin {
     fn alike(&self, stage: &mut Stage, name: &str) -> Result<()> {
         let manifest = |host: &str| -> Result<BTreeSet<String>> {
             let text = self
+                .cluster
                 .hosts
                 .run(host, &format!("cat /etc/kubernetes/manifests/{name}.yaml"))?;
-            let address = self.hosts.address(host)?.to_string();
+            let address = self.cluster.hosts.address(host)?.to_string();
             Ok(text
                 .lines()
                 .filter(|line| !line.contains("--initial-cluster"))
@@ -269,18 +238,19 @@ impl Kin {
 
     /// Removes what the kubeadm commands left, and lets Quorate add the spare host again.
     fn back(&self, stage: &mut Stage) -> Result<()> {
-        self.hosts.run(
+        self.cluster.hosts.run(
             "cp-1",
             "export KUBECONFIG=/etc/kubernetes/admin.conf; for token in $(kubeadm token list | awk 'NR > 1 { print $1 }'); do \
              kubeadm token delete $token; done; kubectl -n kube-system delete secret kubeadm-certs --ignore-not-found",
         )?;
-        self.hosts.run(SPARE, "rm -f /etc/default/kubelet")?;
+        self.cluster
+            .hosts
+            .run(SPARE, "rm -f /etc/default/kubelet")?;
         stage.tell(NAME, Happened::ByHand);
-        stage.succeed(&["apply", "--yes", "-f", &self.file])?;
-        healthy(stage, &self.file, Duration::from_secs(120))?;
-        self.api
-            .whole(stage, &self.hosts, &CONTROL_PLANE, &["w-1", SPARE])?;
-        self.api.no_join_secrets(stage)
+        stage.succeed(&["apply", "--yes", "-f", &self.cluster.file])?;
+        healthy(stage, &self.cluster.file, Duration::from_secs(120))?;
+        self.cluster.check(stage)?;
+        self.cluster.api.no_join_secrets(stage)
     }
 
     fn certificates(&self, stage: &mut Stage) -> Result<()> {
@@ -308,7 +278,7 @@ impl Kin {
             );
         }
         stage.say("renewed by kubeadm, the cluster stays healthy");
-        healthy(stage, &self.file, Duration::from_secs(60))?;
+        healthy(stage, &self.cluster.file, Duration::from_secs(60))?;
         Ok(())
     }
 
@@ -318,7 +288,7 @@ impl Kin {
         stage.wait(
             "`kubeadm upgrade plan` to the version that runs, on cp-1",
             Duration::from_secs(120),
-            |_| self.hosts.holds("cp-1", &plan),
+            |_| self.cluster.hosts.holds("cp-1", &plan),
         );
         self.works(
             stage,
@@ -339,33 +309,35 @@ impl Kin {
 
     /// Reboots all hosts at the same time. They have to recover without help.
     fn reboot(&self, stage: &mut Stage) -> Result<()> {
-        let all = ["cp-1", "cp-2", "cp-3", "w-1", SPARE, "lb-1"];
-        let boots = |kin: &Self| -> Vec<Option<String>> {
+        let boots = || -> Vec<Option<String>> {
             // The start time of the first process. The hosts share this machine's kernel, and with it the boot ID.
             let first = "stat -c %Y /proc/1; cut -d' ' -f22 /proc/1/stat";
-            all.map(|host| kin.hosts.run(host, first).ok()).into()
+            HOSTS
+                .map(|host| self.cluster.hosts.run(host, first).ok())
+                .into()
         };
-        let before = boots(self);
-        for host in all {
-            self.hosts.run(host, "systemctl --no-block reboot")?;
+        let before = boots();
+        for host in HOSTS {
+            self.cluster
+                .hosts
+                .run(host, "systemctl --no-block reboot")?;
         }
         stage.wait(
             "every host has booted again",
             Duration::from_secs(180),
             |_| {
-                let now = boots(self);
+                let now = boots();
                 now.iter()
                     .zip(&before)
                     .all(|(now, before)| now.is_some() && now != before)
             },
         );
-        for host in all {
-            self.hosts.booted(host)?;
+        for host in HOSTS {
+            self.cluster.hosts.booted(host)?;
         }
-        healthy(stage, &self.file, Duration::from_secs(300))?;
-        self.api
-            .whole(stage, &self.hosts, &CONTROL_PLANE, &["w-1", SPARE])?;
-        let again = stage.succeed(&["apply", "--yes", "-f", &self.file])?;
+        healthy(stage, &self.cluster.file, Duration::from_secs(300))?;
+        self.cluster.check(stage)?;
+        let again = stage.succeed(&["apply", "--yes", "-f", &self.cluster.file])?;
         stage.check(
             "after all that there is nothing to do",
             crate::harness::stage::said(&again).contains("nothing to do"),

@@ -2,36 +2,52 @@
 
 pub mod bad_hosts;
 pub mod bring_up;
+pub mod cluster;
 pub mod cni_manifest;
 pub mod initial_members;
 pub mod killed;
 pub mod kubeadm;
 pub mod ssh_serial;
 
-use crate::catalogue::{Chain, DEFAULT, Need, Scenario, Tier};
+use self::cluster::Cluster;
+use crate::{
+    catalogue::{Chain, DEFAULT, Need, Scenario, Tier},
+    membership::{drills, guard},
+};
 
 pub const CHAINS: &[Chain] = &[
     Chain {
-        name: "bring-up",
+        name: "new-cluster",
         tier: Tier::Full,
         kubernetes: DEFAULT,
         needs: &[],
-        scenarios: &[Scenario {
-            name: "bring-up",
-            about: "three control-plane nodes bootstrap in parallel, a second apply, power-loss drills, all hosts off and on again",
-            run: bring_up::run,
-        }],
-    },
-    Chain {
-        name: "killed",
-        tier: Tier::Full,
-        kubernetes: DEFAULT,
-        needs: &[],
-        scenarios: &[Scenario {
-            name: "killed",
-            about: "apply, killed at every step and started again, ends in the same cluster",
-            run: killed::run,
-        }],
+        scenarios: &[
+            Scenario {
+                name: "bring-up",
+                about: "three control-plane nodes bootstrap in parallel, with only the documented ports open; a second apply changes nothing",
+                run: |stage| stage.shared(Cluster::create, bring_up::run),
+            },
+            Scenario {
+                name: "drills",
+                about: "every drill: leader, follower, a node by name, power and freeze; reports as JSON; refused drills",
+                run: |stage| stage.shared(Cluster::create, drills::run),
+            },
+            Scenario {
+                name: "guard",
+                about: "a control-plane node boots with an empty etcd directory: it stays out of etcd, the load balancer and the endpoints",
+                run: |stage| stage.shared(Cluster::create, guard::run),
+            },
+            Scenario {
+                name: "power-cycle",
+                about: "all hosts lose power, and apply brings the cluster back",
+                run: |stage| stage.shared(Cluster::create, bring_up::power_cycle),
+            },
+            Scenario {
+                name: "kubeadm-commands",
+                about: "kubeadm's own join, reset, renewal and upgrade plan work on a cluster that Quorate created; all hosts reboot",
+                run: |stage| stage.shared(Cluster::create, kubeadm::run),
+            },
+        ],
     },
     Chain {
         name: "ssh-serial",
@@ -67,25 +83,14 @@ pub const CHAINS: &[Chain] = &[
         }],
     },
     Chain {
-        name: "founders",
+        name: "initial-members",
         tier: Tier::Full,
         kubernetes: DEFAULT,
         needs: &[],
         scenarios: &[Scenario {
-            name: "founders",
+            name: "initial-members",
             about: "hosts are reinstalled during the bootstrap: one of three, which joins later; two of three, and the bootstrap restarts",
             run: initial_members::run,
-        }],
-    },
-    Chain {
-        name: "kubeadm-kin",
-        tier: Tier::Full,
-        kubernetes: DEFAULT,
-        needs: &[],
-        scenarios: &[Scenario {
-            name: "kubeadm-kin",
-            about: "kubeadm's own join, reset, renewal and upgrade plan work on a cluster that Quorate created; all hosts reboot",
-            run: kubeadm::run,
         }],
     },
 ];

@@ -1,5 +1,5 @@
-//! Runs every kind of drill, in several rounds: power loss and freeze of the etcd leader and of a follower, and power loss of a control-plane node by
-//! name. No acknowledged write is lost, the JSON report in the file equals the printed one, and no drill starts on an unhealthy cluster.
+//! Runs every kind of drill: power loss and freeze of the etcd leader and of a follower, and power loss of a control-plane node by name. No
+//! acknowledged write is lost, the JSON report in the file equals the printed one, and no drill starts on an unhealthy cluster.
 
 use std::{fs, time::Duration};
 
@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::{
-    create::bring_up::healthy,
+    create::{bring_up::healthy, cluster::Cluster},
     harness::{
         bare::Bare,
         judge::Api,
@@ -15,39 +15,31 @@ use crate::{
     },
 };
 
-const NAME: &str = "live-drills";
-const SUBNET: &str = "172.31.66.0/24";
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
-
 /// The fault, its target, and whether the target leads etcd.
-const DRILLS: [(&str, &str, Option<bool>); 6] = [
+const DRILLS: [(&str, &str, Option<bool>); 5] = [
     ("power-loss", "leader", Some(true)),
     ("power-loss", "follower", Some(false)),
     ("freeze", "leader", Some(true)),
     ("freeze", "follower", Some(false)),
     ("power-loss", "cp-1", None),
-    ("power-loss", "leader", Some(true)),
 ];
 
 /// A generous limit for every gap, in milliseconds. Benchmarks measure the usual values.
 const GAP_MS_MAX: u64 = 5_000;
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster(NAME, SUBNET, 3, 0)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let hosts = Bare::open(NAME)?;
-    let api = Api::of(stage, &file, None)?;
+/// Runs this scenario.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let file = &cluster.file;
     // The Lease outlasts the first freeze, and expires during the second.
     for away_s in ["1", "25"] {
-        freeze_scheduler(stage, &api, &file, away_s)?;
+        freeze_scheduler(stage, &cluster.api, file, away_s)?;
     }
     for (round, drill) in (1..).zip(DRILLS) {
-        one(stage, &file, round, drill)?;
-        api.whole(stage, &hosts, &CONTROL_PLANE, &[])?;
+        one(stage, file, round, drill)?;
+        cluster.check(stage)?;
     }
-    refused(stage, &file, &hosts)?;
-    api.whole(stage, &hosts, &CONTROL_PLANE, &[])
+    refused(stage, file, &cluster.hosts)?;
+    cluster.check(stage)
 }
 
 /// Freezes the host of the leading scheduler. A scheduler that lost its Lease exits seconds after the thaw, and the drill has to wait for that.

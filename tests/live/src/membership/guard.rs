@@ -8,7 +8,10 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::{
-    create::bring_up::healthy,
+    create::{
+        bring_up::healthy,
+        cluster::{CONTROL_PLANE, Cluster},
+    },
     harness::{
         bare::Bare,
         judge::{Api, members},
@@ -16,50 +19,31 @@ use crate::{
     },
 };
 
-const NAME: &str = "live-guard";
-const SUBNET: &str = "172.31.64.0/24";
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
-
 /// How long the guard may take to refuse twice. systemd restarts the kubelet every ten seconds.
 const REFUSED_MAX: Duration = Duration::from_secs(90);
 
-/// Empties one control-plane node.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    empty(stage, &CONTROL_PLANE[..1])
+/// Empties a control-plane node that the seed chooses.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let node = CONTROL_PLANE[stage.random(CONTROL_PLANE.len())];
+    let Cluster { file, hosts, api } = &*cluster;
+    Guard { file, hosts, api }.empties(stage, node)?;
+    cluster.check(stage)
 }
 
-/// Empties each control-plane node in turn.
-pub fn all(stage: &mut Stage) -> Result<()> {
-    empty(stage, &CONTROL_PLANE)
+struct Guard<'a> {
+    file: &'a str,
+    hosts: &'a Bare,
+    api: &'a Api,
 }
 
-fn empty(stage: &mut Stage, emptied: &[&str]) -> Result<()> {
-    let file = stage.local_cluster(NAME, SUBNET, 3, 0)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let hosts = Bare::open(NAME)?;
-    let api = Api::of(stage, &file, None)?;
-    api.whole(stage, &hosts, &CONTROL_PLANE, &[])?;
-    let guard = Guard { file, hosts, api };
-    for control_plane_node in emptied {
-        guard.empties(stage, control_plane_node)?;
-    }
-    guard.api.whole(stage, &guard.hosts, &CONTROL_PLANE, &[])
-}
-
-struct Guard {
-    file: String,
-    hosts: Bare,
-    api: Api,
-}
-
-impl Guard {
+impl Guard<'_> {
     fn empties(&self, stage: &mut Stage, control_plane_node: &str) -> Result<()> {
         let other = CONTROL_PLANE
             .into_iter()
             .find(|other| *other != control_plane_node)
             .context("there are others")?;
-        let before = members(&self.hosts, other)?;
-        let disk = Disk::of(&self.hosts, control_plane_node)?;
+        let before = members(self.hosts, other)?;
+        let disk = Disk::of(self.hosts, control_plane_node)?;
         self.hosts.power_off(control_plane_node)?;
         disk.empty()?;
         // Restore the node also after a failure, so that later checks only report later problems.
@@ -71,10 +55,10 @@ impl Guard {
         self.hosts.heal()?;
         self.hosts.power_on(control_plane_node)?;
         seen?;
-        healthy(stage, &self.file, Duration::from_secs(180))?;
+        healthy(stage, self.file, Duration::from_secs(180))?;
         stage.check_eq(
             &format!("{control_plane_node} is the member that it was"),
-            &members(&self.hosts, other)?,
+            &members(self.hosts, other)?,
             &before,
         );
         Ok(())
@@ -130,7 +114,7 @@ impl Guard {
         self.refuses(stage, control_plane_node, "with its peers in reach");
         stage.check_eq(
             &format!("{control_plane_node}: its peers have the members they had"),
-            &members(&self.hosts, other)?,
+            &members(self.hosts, other)?,
             before,
         );
         let address = self.hosts.address(control_plane_node)?.to_string();
@@ -148,13 +132,13 @@ impl Guard {
             &format!("{control_plane_node}: the load balancer sends it nothing (it is {backend})"),
             backend != "up",
         );
-        let status = stage.quorate(&["status", "-f", &self.file])?;
+        let status = stage.quorate(&["status", "-f", self.file])?;
         stage.check_eq(
             &format!("{control_plane_node}: `quorate status` says degraded"),
             &status.status.code(),
             &Some(10),
         );
-        let refused = stage.quorate(&["apply", "--yes", "-f", &self.file])?;
+        let refused = stage.quorate(&["apply", "--yes", "-f", self.file])?;
         stage.check_eq(
             &format!("{control_plane_node}: `quorate apply` refuses"),
             &refused.status.code(),

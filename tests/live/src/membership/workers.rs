@@ -1,18 +1,16 @@
 //! Workers are reinstalled, replaced and removed while a Deployment runs on them.
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 
+use super::cluster::Cluster;
 use crate::harness::stage::{Stage, said};
 
-/// Runs the case `workers`.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = &stage.local_cluster("live-workers", "172.31.75.0/24", 1, 1)?;
-    stage.succeed(&["apply", "--yes", "-f", file])?;
-    let kubeconfig = &stage.directory.join("kubeconfig");
-    let out = kubeconfig.display().to_string();
-    stage.succeed(&["kubeconfig", "-f", file, "--out", &out])?;
+/// Runs this scenario. It leaves no worker, so it is the last of its chain.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let file = cluster.file();
+    let kubeconfig = &cluster.control_plane.api().kubeconfig;
     let image = format!("--image={}", stage.image("pause")?);
     stage.kubectl(kubeconfig, &["create", "deployment", "pause", &image])?;
     runs_on(stage, kubeconfig, "w-1");
@@ -28,12 +26,12 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let replace = ["replace", "w-1", "--with", "w-2", "--yes", "-f", file];
     resets(stage, &replace, "w-1")?;
     runs_on(stage, kubeconfig, "w-2");
-    nodes_are(stage, kubeconfig, "cp-1 w-2")?;
+    workers_are(stage, cluster, &["w-2"])?;
 
     name_workers(file, "hosts: [{ name: w-3 }]")?;
     resets(stage, &["apply", "--yes", "-f", file], "w-2")?;
     runs_on(stage, kubeconfig, "w-3");
-    nodes_are(stage, kubeconfig, "cp-1 w-3")?;
+    workers_are(stage, cluster, &["w-3"])?;
     let again = stage.succeed(&["apply", "--yes", "-f", file])?;
     stage.check(
         "`apply` has nothing to do",
@@ -42,7 +40,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     name_workers(file, "count: 0")?;
     resets(stage, &["remove", "w-3", "--yes", "-f", file], "w-3")?;
-    nodes_are(stage, kubeconfig, "cp-1")
+    workers_are(stage, cluster, &[])
 }
 
 fn name_workers(file: &str, workers: &str) -> Result<()> {
@@ -73,9 +71,12 @@ fn runs_on(stage: &mut Stage, kubeconfig: &Path, node: &str) {
     });
 }
 
-fn nodes_are(stage: &mut Stage, kubeconfig: &Path, names: &str) -> Result<()> {
+/// Checks that the cluster has no other Nodes than these and its control-plane nodes.
+fn workers_are(stage: &mut Stage, cluster: &Cluster, workers: &[&str]) -> Result<()> {
     let list = ["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"];
-    let nodes = stage.kubectl(kubeconfig, &list)?;
-    stage.check_eq("the old Node is gone", &nodes.trim(), &names);
+    let nodes = cluster.control_plane.api().kubectl(stage, &list)?;
+    let seen: BTreeSet<&str> = nodes.split_whitespace().collect();
+    let expected = cluster.nodes().iter().chain(workers).copied().collect();
+    stage.check_eq("the old Node is gone", &seen, &expected);
     Ok(())
 }
