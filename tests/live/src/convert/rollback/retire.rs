@@ -5,61 +5,43 @@ use std::{collections::BTreeSet, path::Path, process::Command, time::Duration};
 
 use anyhow::Result;
 
-use super::conversion::{
-    ACCEPT_OLD_ADDRESS, CONTROL_PLANE, api, balancer, cluster_file, new_kubeconfig, old_kubeconfig,
-    trusted,
+use super::{Cluster, NAME, OPERATOR};
+use crate::{
+    convert::conversion::{CONTROL_PLANE, api, balancer, new_kubeconfig},
+    harness::{
+        foreign::{FIRST_NODE, Foreign, WORKERS},
+        load::Load,
+        stage::{Stage, said, tail},
+    },
 };
-use crate::harness::{
-    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
-    load::Load,
-    stage::{Stage, said, tail},
-};
-
-const NAME: &str = "live-retire";
-const SUBNET: &str = "172.31.75.0/24";
-/// This machine's address on the hosts' network.
-const OPERATOR: &str = "172.31.75.1";
 
 /// The period without connections.
 const QUIET: &str = "20s";
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    if !cluster.is_converted {
+        stage.succeed(&["convert", "--yes", "-f", &cluster.file])?;
+        cluster.is_converted = true;
+    }
+    cluster.await_deletions(stage);
+    let Cluster {
+        foreign, file, old, ..
+    } = &*cluster;
     let hosts = &foreign.hosts;
     let balancer = balancer(hosts)?;
-    let file = &cluster_file(stage, hosts, NAME)?;
-    trusted(stage, hosts, file)?;
-    let old = &old_kubeconfig(stage, hosts)?;
-    let retire = retire(file);
-
-    let early = stage.quorate(&retire)?;
-    stage.check_eq(
-        "before the conversion nobody is refused at the only address",
-        &early.status.code(),
-        &Some(3),
-    );
-    names(stage, "and it says so", &said(&early), &["not-convertible"]);
-    let at_old = Load::start_at(old, None, "quorate-live-old")?;
-    let part_old = [("a client at the old address", at_old.now())];
-    stage.succeed(&[
-        "convert",
-        "--accept",
-        ACCEPT_OLD_ADDRESS,
-        "--yes",
-        "-f",
-        file,
-    ])?;
     let api = api(stage, hosts, file, NAME)?;
     let new = &new_kubeconfig(stage, old, file)?;
 
+    let at_old = Load::start_at(old, None, "quorate-live-connected")?;
+    let part_old = [("a client at the old address", at_old.now())];
+    at_old.warm_up(stage);
     connected(stage, file)?;
     at_old.finish_unharmed(stage, &part_old)?;
     let load = Load::start_at(new, Some(balancer), "quorate-live-retire")?;
     let parts = [("the old address retires", load.now())];
-    retires(stage, &foreign, file, old)?;
+    retires(stage, foreign, file, old)?;
     load.finish_unharmed(stage, &parts)?;
-    power_comes_back(stage, &foreign, old, |stage| {
+    power_comes_back(stage, foreign, old, |stage| {
         api.ready(stage).is_ok_and(|ready| {
             let all = CONTROL_PLANE.iter().chain(&WORKERS);
             ready == all.map(|node| (*node).to_owned()).collect::<BTreeSet<_>>()
@@ -78,6 +60,18 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let again = stage.succeed(&keep(file))?;
     nothing_to_do(stage, "to keep it again", &said(&again));
     load.finish_unharmed(stage, &parts)?;
+    Ok(())
+}
+
+/// Checks that the only address of a cluster is not blocked.
+pub fn is_refused_before_conversion(stage: &mut Stage, file: &str) -> Result<()> {
+    let early = stage.quorate(&retire(file))?;
+    stage.check_eq(
+        "before the conversion the old address is not blocked",
+        &early.status.code(),
+        &Some(3),
+    );
+    names(stage, "and it says so", &said(&early), &["not-convertible"]);
     Ok(())
 }
 

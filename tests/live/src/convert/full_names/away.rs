@@ -15,20 +15,17 @@ use nix::{
 };
 use quorate_testkit::conform::Happened;
 
-use super::conversion::{CONTROL_PLANE, api, cluster_file, endpoint, trusted};
+use super::{CONTROL_PLANE, Cluster, FIRST_NODE, LB, NAME, WORKERS};
 use crate::{
+    convert::conversion::{api, endpoint},
     create::bring_up::healthy,
     harness::{
         bare::Bare,
-        foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
         journals,
         judge::{listings, members, same},
         stage::{Stage, said, tail},
     },
 };
-
-const NAME: &str = "live-away";
-const SUBNET: &str = "172.31.74.0/24";
 
 /// The worker that is off during the conversion.
 const AWAY: &str = WORKERS[1];
@@ -47,12 +44,8 @@ const NOTICED_MAX: Duration = Duration::from_secs(120);
 /// The exit code when the cluster serves but a part of it is missing.
 const DEGRADED: i32 = 10;
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
-    let hosts = &foreign.hosts;
-    let file = &cluster_file(stage, hosts, NAME)?;
-    trusted(stage, hosts, file)?;
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (hosts, file) = (&cluster.foreign.hosts, &cluster.file);
     let convert = ["convert", "--accept", LEFT_OVER, "--yes", "-f", file];
 
     hosts.power_off(AWAY)?;
@@ -71,6 +64,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         hosts.holds(FIRST_NODE, "! test -e /var/lib/quorate/conversion"),
     );
     two_operators(stage, hosts, file, &convert)?;
+    cluster.is_converted = true;
     returned(stage, hosts, file)
 }
 
@@ -192,7 +186,7 @@ fn taken_over(
         "and waits in vain for nobody",
         !said(&went_on).contains("waiting: host w-2"),
     );
-    let there = [CONTROL_PLANE.as_slice(), &[WORKERS[0], "lb-1"]].concat();
+    let there = [CONTROL_PLANE.as_slice(), &[WORKERS[0], LB]].concat();
     let before = listings(hosts, &there)?;
     let members_before = members(hosts, FIRST_NODE)?;
     stage.check_eq(

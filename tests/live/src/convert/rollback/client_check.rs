@@ -1,59 +1,51 @@
 //! A conversion is refused under load and rolled back. A process on a worker keeps a connection to the old address, and a Secret contains that
 //! address. By then all components use the endpoint and no node has joined. After the rollback they use the old address again.
 
+use std::fs;
+
 use anyhow::Result;
 
-use super::conversion::{
-    Before, alone, balancer, cluster_file, endpoint, kept, new_kubeconfig, nothing_to_undo,
-    old_kubeconfig, refused, trusted,
+use super::{ADDRESS, Cluster, NAME, OPERATOR};
+use crate::{
+    convert::conversion::{
+        Before, alone, balancer, endpoint, kept, new_kubeconfig, nothing_to_undo, refused,
+    },
+    harness::{
+        bare::Bare,
+        foreign::{Foreign, WORKERS},
+        judge::same,
+        load::Load,
+        stage::{Stage, tail},
+    },
 };
-use crate::harness::{
-    bare::Bare,
-    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
-    judge::same,
-    load::Load,
-    stage::{Stage, tail},
-};
-
-const NAME: &str = "live-census";
-const SUBNET: &str = "172.31.77.0/24";
-const ADDRESS: &str = "172.31.77.11";
-/// This machine's address on the hosts' network. Hosts cannot see which process connects from here.
-const OPERATOR: &str = "172.31.77.1";
 
 /// The host with the process that stays connected to the old address, and that host's address.
-const HOLDS_ON: (&str, &str) = (WORKERS[1], "172.31.77.102");
+const HOLDS_ON: (&str, &str) = (WORKERS[1], "172.31.98.102");
 
 /// Runs kubectl under another name, with a watch that ends when its connection does.
 const HOLD: &str = "cp /usr/local/bin/kubectl /root/legacy-agent
 systemd-run --quiet --unit=legacy /root/legacy-agent --kubeconfig /root/legacy.conf get pods -A -w";
 
-const STORE: &str =
-    "kubectl create secret generic legacy-kubeconfig --from-file=config=/etc/kubernetes/admin.conf";
-
 /// Only the pods of kube-proxy are re-created.
 const PROXY: [&str; 1] = ["kube-proxy-"];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let shape = Shape {
-        after: STORE.into(),
-        ..Shape::default()
-    };
-    let foreign = Foreign::make(stage, NAME, SUBNET, &shape)?;
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let Cluster {
+        foreign, file, old, ..
+    } = &*cluster;
     let hosts = &foreign.hosts;
-    let file = &cluster_file(stage, hosts, NAME)?;
-    trusted(stage, hosts, file)?;
-    let admin = hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?;
+    let admin = fs::read_to_string(old)?;
+    foreign.on_first_node(&format!(
+        "kubectl create secret generic legacy-kubeconfig --from-literal=config='{admin}'"
+    ))?;
     hosts.run(
         HOLDS_ON.0,
         &format!("umask 077; cat >/root/legacy.conf <<'END'\n{admin}END\n{HOLD}"),
     )?;
 
-    let old = old_kubeconfig(stage, hosts)?;
-    let at_old = Load::start_at(&old, None, "quorate-live-old")?;
-    let before = Before::look(&foreign)?;
-    let was = kept(&foreign)?;
+    let at_old = Load::start_at(old, None, "quorate-live-old")?;
+    let before = Before::look(foreign)?;
+    let was = kept(foreign)?;
     let there = at_old.now();
     stage.succeed(&[
         "convert",
@@ -63,29 +55,31 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "-f",
         file,
     ])?;
-    let new = new_kubeconfig(stage, &old, file)?;
+    let new = new_kubeconfig(stage, old, file)?;
     let at_new = Load::start_at(&new, Some(balancer(hosts)?), "quorate-live-new")?;
     let part_new = [("switched to the endpoint, at the new address", at_new.now())];
     let words = refused(stage, file, &["old-address-in-use", "old-address-stored"])?;
     named(stage, &words);
     points_to(stage, hosts, &hosts.address("lb-1")?.to_string(), ADDRESS);
-    led(stage, &foreign, &format!("https://{}:6443", endpoint(NAME)))?;
+    led(stage, foreign, &format!("https://{}:6443", endpoint(NAME)))?;
     alone(stage, hosts)?;
-    before.unharmed_but(stage, &foreign, &PROXY)?;
+    before.unharmed_but(stage, foreign, &PROXY)?;
     at_new.finish_unharmed(stage, &part_new)?;
 
     let back = at_old.now();
     stage.succeed(&["convert", "--undo", "--yes", "-f", file])?;
     let what = "rolled back, kubeconfigs and all else of the hosts and the cluster are byte for byte what they were";
-    same(stage, what, &kept(&foreign)?, &was);
+    same(stage, what, &kept(foreign)?, &was);
     points_to(stage, hosts, ADDRESS, &hosts.address("lb-1")?.to_string());
     alone(stage, hosts)?;
-    before.unharmed_but(stage, &foreign, &PROXY)?;
+    before.unharmed_but(stage, foreign, &PROXY)?;
     nothing_to_undo(stage, file)?;
     stage.check(
         "the client of the old address never had to reconnect",
         hosts.holds(HOLDS_ON.0, "systemctl is-active --quiet legacy"),
     );
+    hosts.run(HOLDS_ON.0, "systemctl stop legacy")?;
+    foreign.on_first_node("kubectl delete secret legacy-kubeconfig")?;
     at_old.finish_unfailed(
         stage,
         &[

@@ -6,26 +6,20 @@ use std::{collections::BTreeSet, fs, time::Duration};
 use anyhow::{Context, Result};
 use quorate_testkit::conform::Happened;
 
-use super::conversion::{CONTROL_PLANE, api, cluster_file, endpoint, trusted};
+use super::{Cluster, NAME, SUBNET};
 use crate::{
+    convert::conversion::{CONTROL_PLANE, api, names, trusted},
     create::bring_up::healthy,
     harness::{
         bare::Bare,
-        foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Shape, WORKERS},
+        foreign::{EMPTY_HOSTS, FIRST_NODE, WORKERS},
         host_state::{self, Exception, OF_ITS_TIME},
-        judge::same,
         stage::Stage,
     },
 };
 
-const NAME: &str = "live-alike";
-const SUBNET: &str = "172.31.72.0/24";
-
 /// Hosts that the owner of the existing cluster installed.
 const OWNERS: &[&str] = &[FIRST_NODE, WORKERS[0], WORKERS[1]];
-
-/// The cluster name and key algorithm that Quorate uses. Other cases cover kubeadm's default name and RSA.
-const CLUSTER: &str = "clusterName: live-alike\nencryptionAlgorithm: ECDSA-P256\n";
 
 /// A difference because the conversion keeps what the owner installed.
 const fn owners(begin: &'static str) -> Exception {
@@ -114,29 +108,13 @@ const EXCEPTIONS: &[Exception] = &[
     },
 ];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let shape = Shape {
-        cluster: CLUSTER.into(),
-        ..Shape::default()
+/// Destroys the shared cluster, so it is the last scenario of its chain.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let converted = match cluster.converted.take() {
+        Some(inventory) => inventory,
+        None => cluster.convert(stage, Duration::from_secs(120))?,
     };
-    let foreign = Foreign::make(stage, NAME, SUBNET, &shape)?;
-    let hosts = &foreign.hosts;
-    let file = &cluster_file(stage, hosts, NAME)?;
-    trusted(stage, hosts, file)?;
-    told_by_its_api(stage, hosts, file)?;
-    stage.succeed(&["convert", "--yes", "-f", file])?;
-    healthy(stage, file, Duration::from_secs(120))?;
-    api(stage, hosts, file, NAME)?.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
-
-    let names: Vec<&str> = OWNERS
-        .iter()
-        .copied()
-        .chain(EMPTY_HOSTS.map(|(host, _)| host))
-        .collect();
-    let converted = host_state::taken(hosts, &names)?;
-    drop(foreign);
-    let applied = by_apply(stage, file, &names)?;
+    let applied = by_apply(stage, &cluster.file)?;
     host_state::same(
         stage,
         "hosts are the same, whether they were converted or `quorate apply` made them",
@@ -147,59 +125,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// With a kubeconfig, `quorate adopt` reads the nodes and the version from the API. It cannot assess the hosts, because none accepts the SSH keys
-/// that this machine offers by default.
-fn told_by_its_api(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    let admin = stage.directory.join("admin.conf");
-    fs::write(
-        &admin,
-        hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?,
-    )?;
-    let (admin, written) = (admin.display().to_string(), format!("{file}.via"));
-    let empty = |host: &str| Ok::<_, anyhow::Error>(format!("{host}={}", hosts.address(host)?));
-    let (second, third, balancer) = (empty("cp-2")?, empty("cp-3")?, empty("lb-1")?);
-    let endpoint = endpoint(NAME);
-    let adopted = stage.quorate(&[
-        "adopt",
-        &written,
-        "--via",
-        &admin,
-        "--endpoint",
-        &endpoint,
-        "--join",
-        &second,
-        "--join",
-        &third,
-        "--balancer",
-        &balancer,
-    ])?;
-    stage.check_eq(
-        "`quorate adopt --via` says that nobody could be looked at",
-        &adopted.status.code(),
-        &Some(5),
-    );
-    let (by_hand, by_api) = (fs::read_to_string(file)?, fs::read_to_string(&written)?);
-    let of = |text: &str| {
-        let hosts = text.split("name: ").skip(1);
-        let host = |rest: &str| {
-            let (name, rest) = rest.split_once(", address: ")?;
-            Some(format!("{name} {}", rest.split([',', ' ']).next()?))
-        };
-        hosts.filter_map(host).collect::<BTreeSet<String>>()
-    };
-    same(
-        stage,
-        "the file that it wrote names the hosts of the one by hand, the workers too, which nobody told it",
-        &of(&by_api),
-        &of(&by_hand),
-    );
-    let version = format!("kubernetes: {}\n", stage.kubernetes());
-    stage.check("and the cluster's version", by_api.contains(&version));
-    Ok(())
-}
-
 /// Builds the same cluster with `quorate apply` on the same hosts, blank again.
-fn by_apply(stage: &mut Stage, file: &str, names: &[&str]) -> Result<BTreeSet<String>> {
+fn by_apply(stage: &mut Stage, file: &str) -> Result<BTreeSet<String>> {
     stage.succeed(&["local", "destroy", "--cluster", NAME, "--yes"])?;
     stage.tell(NAME, Happened::AllDestroyed);
     let pinned = format!("state/quorate/clusters/{NAME}/known_hosts");
@@ -220,5 +147,5 @@ fn by_apply(stage: &mut Stage, file: &str, names: &[&str]) -> Result<BTreeSet<St
     api(stage, &hosts, file, NAME)?
         .whole(stage, &hosts, &CONTROL_PLANE, &WORKERS)
         .context("what `quorate apply` made")?;
-    host_state::taken(&hosts, names)
+    host_state::taken(&hosts, &names())
 }

@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::conversion::{CONTROL_PLANE, balancer_hosts, cluster_file, file_of, trusted};
-use crate::harness::{
-    foreign::{FIRST_NODE, Foreign, Shape, WORKERS},
-    judge::{ETCDCTL, members},
-    programs::ending,
-    stage::{Stage, said},
+use super::{ADDRESS, Cluster, NAME, SUBNET};
+use crate::{
+    convert::conversion::{CONTROL_PLANE, balancer_hosts, cluster_file, file_of},
+    harness::{
+        bare::Bare,
+        foreign::{FIRST_NODE, Foreign, WORKERS},
+        judge::{ETCDCTL, members},
+        programs::ending,
+        stage::{Stage, said},
+    },
 };
-
-const NAME: &str = "live-advice";
-const SUBNET: &str = "172.31.98.0/24";
-const ADDRESS: &str = "172.31.98.11";
 
 /// The peer URL of a host that no longer exists.
 const GONE: &str = "https://172.31.98.99:2380";
@@ -100,25 +100,20 @@ const PARTS: &[Part] = &[
     },
 ];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let shape = Shape {
-        cluster: format!(
-            "controllerManager:\n  extraArgs: [{{ name: bind-address, value: {ADDRESS} }}]\n"
-        ),
-        etcd: format!(
-            "    extraArgs: [{{ name: listen-metrics-urls, value: 'http://127.0.0.1:2381,http://{ADDRESS}:2381' }}]\n"
-        ),
-        ..Shape::default()
-    };
-    let foreign = Foreign::make(stage, NAME, SUBNET, &shape)?;
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let foreign = &cluster.foreign;
     let hosts = &foreign.hosts;
-    let file = cluster_file(stage, hosts, NAME)?;
-    trusted(stage, hosts, &file)?;
+    let mtu = hosts.run(
+        FIRST_NODE,
+        &format!(
+            "ip -o link show dev {} | sed 's/.* mtu \\([0-9]*\\).*/\\1/'",
+            device()
+        ),
+    )?;
     for part in PARTS {
         ensure!(!ending(), "it was interrupted");
         let mut owner = Owner {
-            foreign: &foreign,
+            foreign,
             file: cluster_file(stage, hosts, NAME)?,
             finding: part.finding,
             reports: Vec::new(),
@@ -134,7 +129,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             owner.give_up(stage);
         }
     }
-    Ok(())
+    restore_network(hosts, mtu.trim())
 }
 
 /// The cluster's owner during one part.
@@ -402,12 +397,28 @@ fn own_address(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     )
 }
 
-/// The rule that drops the packets stays.
+/// A shell expression for a host's network interface.
+fn device() -> String {
+    format!("$(ip -o route show {SUBNET} | sed 's/.* dev \\([^ ]*\\).*/\\1/;q')")
+}
+
+/// Undoes [`large_packets`]. The other hosts have the original MTU, and a virtual link drops what exceeds the receiver's.
+fn restore_network(hosts: &Bare, mtu: &str) -> Result<()> {
+    let (new, device) = (CONTROL_PLANE[1], device());
+    hosts.run(new, "nft delete table ip mtu")?;
+    for host in [FIRST_NODE, new] {
+        hosts.run(host, &format!("ip link set dev {device} mtu {mtu}"))?;
+    }
+    hosts.run(FIRST_NODE, &format!("ethtool -K {device} tso on gso on"))?;
+    Ok(())
+}
+
+/// The rule that drops the packets stays until [`restore_network`].
 fn large_packets(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     let foreign = owner.foreign;
     let hosts = &foreign.hosts;
     let new = CONTROL_PLANE[1];
-    let device = format!("$(ip -o route show {SUBNET} | sed 's/.* dev \\([^ ]*\\).*/\\1/;q')");
+    let device = device();
     // With offloading, a virtual link carries several TCP segments as one packet, which the rule would drop at any MTU.
     hosts.run(FIRST_NODE, &format!("ethtool -K {device} tso off gso off"))?;
     let rule = format!(

@@ -8,31 +8,26 @@ use quorate_kube::{Client, Kubeconfig};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::conversion::{CONTROL_PLANE, cluster_file, names, old_kubeconfig, trusted};
+use super::{Cluster, NAME};
 use crate::{
     ansible::site::{ANSIBLE, SITE, changes, play, settle},
-    create::bring_up::healthy,
+    convert::conversion::{CONTROL_PLANE, names, old_kubeconfig},
     harness::{
         bare::Bare,
-        foreign::{FIRST_NODE, Foreign, Shape, WORKERS, official},
+        foreign::{FIRST_NODE, WORKERS, official},
         judge::{ETCDCTL, members, voters},
         stage::{Stage, said, tail},
     },
 };
 
-const NAME: &str = "live-large";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const SECRET_COUNT: usize = 10_000;
 const DEFINITION_COUNT: usize = 1_500;
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let foreign = Foreign::make(stage, NAME, "172.31.79.0/24", &Shape::default())?;
-    let hosts = &foreign.hosts;
-    let file = &cluster_file(stage, hosts, NAME)?;
-    trusted(stage, hosts, file)?;
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (hosts, file) = (&cluster.foreign.hosts, &cluster.file);
     settle(stage, NAME)?;
     let pause = official(stage, "pause")?;
     hosts.run(
@@ -74,8 +69,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             "--wait=false",
         ],
     )?;
-    stage.succeed(&["convert", "--yes", "-f", file])?;
-    healthy(stage, file, Duration::from_secs(180))?;
+    cluster.converted = Some(cluster.convert(stage, Duration::from_secs(180))?);
     for node in ["cp-2", "cp-3"] {
         let has_it = hosts.holds(
             node,
@@ -133,7 +127,7 @@ fn replaced(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that `quorate` succeeds, and returns its output. The case continues after a failure.
+/// Checks that `quorate` succeeds, and returns its output. The scenario continues after a failure.
 fn succeeds(stage: &mut Stage, arguments: &[&str]) -> Result<String> {
     let output = stage.quorate(arguments)?;
     let text = said(&output);
