@@ -160,7 +160,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let moto = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), adopted.aws);
     let account = Account {
         group: told.endpoint.balancer.target_group_arn.clone(),
-        behind: Some(moto),
+        behind: moto,
     };
     let nlb = Nlb::start(NAME, HERE, LB.0, servers, account)?;
     surroundings(stage, &adopted, nlb.address);

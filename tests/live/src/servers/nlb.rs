@@ -21,10 +21,6 @@ use anyhow::{Context, Result};
 use super::file_server::decoded;
 use crate::harness::{bare::Bare, stage::Stage};
 
-pub const GROUP: &str =
-    "arn:aws:elasticloadbalancing:eu-central-1:123456789012:targetgroup/live-api/0123456789abcdef";
-pub const BALANCER: &str = "arn:aws:elasticloadbalancing:eu-central-1:123456789012:loadbalancer/net/live-api/0123456789abcdef";
-
 /// How long a new target is `initial`.
 const INITIAL: Duration = Duration::from_secs(4);
 
@@ -74,9 +70,8 @@ struct State {
 pub struct Account {
     /// The target group's ARN.
     pub group: String,
-    /// Another stand-in, for everything except the health and traffic of targets. It receives each request first, and its refusals are final. `None`:
-    /// there is no other one.
-    pub behind: Option<SocketAddr>,
+    /// Another stand-in, for everything except the health and traffic of targets. It receives each request first, and its refusals are final.
+    pub behind: SocketAddr,
 }
 
 /// The running stand-in. It ends when it is dropped.
@@ -273,20 +268,12 @@ fn answer(
         let mut body = vec![0; length.min(BODY_BYTES_MAX)];
         reader.read_exact(&mut body)?;
         let body = String::from_utf8_lossy(&body).into_owned();
-        let signed = authorization.starts_with("AWS4-HMAC-SHA256 Credential=")
-            && authorization.contains("/eu-central-1/elasticloadbalancing/aws4_request");
-        let theirs = account
-            .behind
-            .map(|behind| asked_behind(behind, &authorization, &body))
-            .transpose()?;
-        let (status, text) = match theirs {
-            None if !signed => (403, refusal("MissingAuthenticationToken", "unsigned")),
-            None => call(&body, state, known, &account.group),
-            Some((200, theirs)) => match call(&body, state, known, &account.group) {
+        let (status, text) = match asked_behind(account.behind, &authorization, &body)? {
+            (200, theirs) => match call(&body, state, known, &account.group) {
                 (200, ours) => (200, ours),
                 _ => (200, theirs),
             },
-            Some(refused) => refused,
+            refused => refused,
         };
         let mut client = client;
         write!(
