@@ -1,10 +1,14 @@
-//! Clusters whose pod network is Cilium, from its own chart, beside kube-proxy or in place of it: a new one, and one that is converted.
+//! Clusters whose pod network is Cilium, from its own chart: [`create`] has a new cluster, and [`convert`] one of kubeadm.
 
 use std::{fs, thread, time::Duration};
 
 use anyhow::{Result, ensure};
+use quorate_local::System;
 
-use super::cilium_build::Cilium;
+use super::{
+    cilium_build::Cilium,
+    hosts::{has_traits, use_sudo},
+};
 use crate::{
     convert::conversion::{
         self, ACCEPT_OLD_ADDRESS, CONTROL_PLANE, balancer_hosts, endpoint, file_of, pinned,
@@ -38,10 +42,12 @@ pub enum Proxy {
     KubeProxy,
 }
 
-/// Creates a cluster behind a shared address, replaces a control-plane node, and removes the worker.
-pub fn create(stage: &mut Stage, proxy: Proxy) -> Result<()> {
+/// Creates a cluster without kube-proxy behind a shared address. A control-plane node loses power, another is replaced, and the worker is removed.
+pub fn create(stage: &mut Stage, system: System) -> Result<()> {
     const NAME: &str = "live-cilium";
     const SHARED: &str = "172.31.85.9";
+    let proxy = Proxy::Cilium;
+    stage.system = system;
     let hosts = Bare::make(stage, NAME, "172.31.85.0/24", &[])?;
     let cilium = Cilium::build(stage)?;
     for (host, number) in NODES {
@@ -56,10 +62,7 @@ pub fn create(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     let write_file = |stage: &Stage, workers: &[&str]| {
         let balancer = format!("on: controlPlane, address: {SHARED}");
         let file = file_of(stage, &hosts, NAME, &balancer, &CONTROL_PLANE, workers)?;
-        let network = match proxy {
-            Proxy::Cilium => "cni: { manifest: cilium.yaml }, kubeProxy: false",
-            Proxy::KubeProxy => "cni: { manifest: cilium.yaml }",
-        };
+        let network = "cni: { manifest: cilium.yaml }, kubeProxy: false";
         let text = fs::read_to_string(&file)?.replace("cni: none", network);
         fs::write(&file, text + "backups: false\n")?;
         anyhow::Ok(file)
@@ -82,12 +85,20 @@ pub fn create(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     })?;
     stage.succeed(&apply)?;
     works(stage, &hosts, file, proxy, &nodes)?;
+    has_traits(stage, &hosts, WORKER, system);
     has_nothing_to_do(stage, &apply)?;
+
+    let api = Api::of(stage, file, Some((&endpoint(NAME), SHARED)))?;
+    hosts.power_off(FIRST_NODE)?;
+    api.misses(stage, FIRST_NODE);
+    reach_services(stage, &hosts, &nodes[1..]);
+    hosts.power_on(FIRST_NODE)?;
+    works(stage, &hosts, file, proxy, &nodes)?;
 
     stage.succeed(&["replace", "cp-2", "--yes", "-f", file])?;
     works(stage, &hosts, file, proxy, &nodes)?;
-    let api = Api::of(stage, file, Some((&endpoint(NAME), SHARED)))?;
     api.whole(stage, &hosts, &CONTROL_PLANE, &[WORKER])?;
+    has_traits(stage, &hosts, "cp-2", system);
 
     let traces = hosts.run(WORKER, TRACES)?;
     let kinds = ["cilium_vxlan", "chain CILIUM_", "/sys/fs/bpf/cilium/"];
@@ -102,9 +113,12 @@ pub fn create(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     Ok(())
 }
 
-/// Converts a cluster with one node. Without kube-proxy, its Cilium has the node's address for the API.
-pub fn convert(stage: &mut Stage, proxy: Proxy) -> Result<()> {
+/// Converts a cluster with one node, as a user with sudo. Then a new node is replaced, and the first one loses power.
+///
+/// Without kube-proxy, the cluster's Cilium has the first node's address for the API.
+pub fn convert(stage: &mut Stage, system: System, proxy: Proxy) -> Result<()> {
     const NAME: &str = "live-cilium-convert";
+    stage.system = system;
     let probe = Bare::make(stage, "live-cilium-probe", "172.31.87.0/24", &NODES[..1])?;
     has_own_cgroups(&probe, FIRST_NODE)?;
     probe.power_off(FIRST_NODE)?;
@@ -126,6 +140,7 @@ pub fn convert(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     let balancer = balancer_hosts(hosts)?;
     let file = &file_of(stage, hosts, NAME, &balancer, &CONTROL_PLANE, &[])?;
     let all = [&[FIRST_NODE][..], &EMPTY_HOSTS.map(|(host, _)| host)].concat();
+    use_sudo(hosts, &all, file)?;
     pinned(stage, hosts, file, &all)?;
 
     let convert = [
@@ -146,6 +161,11 @@ pub fn convert(stage: &mut Stage, proxy: Proxy) -> Result<()> {
     api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
     has_nothing_to_do(stage, &convert)?;
     has_nothing_to_do(stage, &["apply", "--yes", "-f", file])?;
+    has_traits(stage, hosts, "cp-2", system);
+
+    stage.succeed(&["replace", "cp-3", "--yes", "-f", file])?;
+    works(stage, hosts, file, proxy, &CONTROL_PLANE)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
 
     hosts.power_off(FIRST_NODE)?;
     api.misses(stage, FIRST_NODE);

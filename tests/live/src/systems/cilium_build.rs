@@ -11,10 +11,13 @@ use std::{
 use anyhow::{Result, bail};
 use serde_json::json;
 
-use crate::harness::{
-    go_module,
-    images::{self, Layout, Tar},
-    stage::{Stage, finish, said},
+use crate::{
+    harness::{
+        go_module,
+        images::{self, Layout, Tar},
+        stage::{Stage, finish, said},
+    },
+    servers::official_repository::base_of_hosts,
 };
 
 const MODULE: &str = "github.com/cilium/cilium";
@@ -120,7 +123,8 @@ impl Cilium {
     }
 
     fn build_images(&self, stage: &Stage) -> Result<PathBuf> {
-        let base = images::base()?;
+        // This creates the default system's image if only hosts of other systems have run.
+        let base = base_of_hosts()?;
         let packages = images::packages(stage, &base, PACKAGES)?;
         let mut layout = Layout::new(self.directory.join("partial"))?;
         let agent = [

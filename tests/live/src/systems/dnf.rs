@@ -32,7 +32,7 @@ const ENDPOINT: &str = "api.live-dnf.internal";
 const BALANCER: &str = "172.31.89.201";
 const NODE: &str = "cp-1";
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     stage.system = System::LikeRocky9;
     let hosts = Bare::make(stage, NAME, SUBNET, &[(NODE, 11), ("lb-1", 201)])?;

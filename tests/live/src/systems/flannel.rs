@@ -1,10 +1,11 @@
-//! Clusters on other systems than Debian 12. For each, [`create`] has a new cluster and [`convert`] one of kubeadm.
+//! Clusters with Flannel on another system than Debian 12: [`create`] has a new cluster, and [`convert`] one of kubeadm.
 
 use std::{fs, time::Duration};
 
 use anyhow::Result;
 use quorate_local::System;
 
+use super::hosts::{has_traits, use_sudo};
 use crate::{
     convert::conversion::{
         self, ACCEPT_OLD_ADDRESS, Before, CONTROL_PLANE, balancer_hosts, file_of, pinned,
@@ -14,6 +15,7 @@ use crate::{
         bare::Bare,
         foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Names, Shape},
         judge::{Api, has_nothing_to_do, reach_services},
+        load::Load,
         stage::{Stage, said},
     },
 };
@@ -82,32 +84,33 @@ pub fn create(stage: &mut Stage, system: System) -> Result<()> {
     has_nothing_to_do(stage, &apply)
 }
 
-/// Converts a cluster with one node, as a user with sudo and behind host firewalls. Then that node loses power.
+/// Converts a cluster under load, as a user with sudo and behind host firewalls. Then its first node loses power.
 pub fn convert(stage: &mut Stage, system: System) -> Result<()> {
     const NAME: &str = "live-system-convert";
     stage.system = system;
     let names = Names {
-        workers: Vec::new(),
+        workers: vec![(WORKER, 101)],
         ..Names::default()
     };
     let foreign = Foreign::make_of(stage, NAME, "172.31.107.0/24", names, &Shape::default())?;
     let hosts = &foreign.hosts;
-    let all = [&[FIRST_NODE][..], &EMPTY_HOSTS.map(|(host, _)| host)].concat();
+    let all = [
+        &[FIRST_NODE, WORKER][..],
+        &EMPTY_HOSTS.map(|(host, _)| host),
+    ]
+    .concat();
     for host in &all {
-        hosts.run(
-            host,
-            "useradd --create-home operator -g users; cp -r /root/.ssh ~operator; chown -R operator ~operator/.ssh
-             echo 'operator ALL=(ALL) NOPASSWD:ALL' >/etc/sudoers.d/operator",
-        )?;
         hosts.run(host, FIREWALL)?;
     }
     let balancer = balancer_hosts(hosts)?;
-    let file = &file_of(stage, hosts, NAME, &balancer, &CONTROL_PLANE, &[])?;
-    let text = fs::read_to_string(file)?;
-    fs::write(file, text.replace("user: root", "user: operator"))?;
+    let file = &file_of(stage, hosts, NAME, &balancer, &CONTROL_PLANE, &[WORKER])?;
+    use_sudo(hosts, &all, file)?;
     pinned(stage, hosts, file, &all)?;
 
+    let old = conversion::old_kubeconfig(stage, hosts)?;
+    let load = Load::start_half(&old, None, "quorate-live-old")?;
     let before = Before::look(&foreign)?;
+    let part = [("conversion, at the old address", load.now())];
     let convert = [
         "convert",
         "--accept",
@@ -119,8 +122,9 @@ pub fn convert(stage: &mut Stage, system: System) -> Result<()> {
     stage.succeed(&convert)?;
     healthy(stage, file, HEALTHY_WITHIN)?;
     let api = conversion::api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &CONTROL_PLANE, &[])?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &[WORKER])?;
     before.unharmed(stage, &foreign)?;
+    load.finish_unharmed(stage, &part)?;
     reach_services(stage, hosts, &CONTROL_PLANE);
     has_traits(stage, hosts, "cp-2", system);
     has_nothing_to_do(stage, &convert)?;
@@ -129,34 +133,4 @@ pub fn convert(stage: &mut Stage, system: System) -> Result<()> {
     api.misses(stage, FIRST_NODE);
     reach_services(stage, hosts, &CONTROL_PLANE[1..]);
     Ok(())
-}
-
-/// Checks that a node has what sets its system apart, and that its kubelet is configured for it.
-fn has_traits(stage: &mut Stage, hosts: &Bare, node: &str, system: System) {
-    let conditions: &[&str] = match system {
-        System::Debian12 => &["grep -q bookworm /etc/os-release"],
-        System::Debian13 => &["grep -q trixie /etc/os-release"],
-        System::Debian14 => &[
-            "test $(systemctl --version | awk 'NR == 1 { print $2 }') -ge 258",
-            "test $(stat -fc %T /sys/fs/cgroup) = cgroup2fs",
-            "systemctl is-active --quiet kubepods.slice",
-        ],
-        System::LikeUbuntu24 => &[
-            "grep -q 127.0.0.53 /etc/resolv.conf",
-            "getent ahostsv4 $(hostname) | grep -q ^127.0.1.1",
-            "grep -q swap.img /proc/swaps",
-            "grep -q 'resolvConf: /run/systemd/resolve/resolv.conf' /var/lib/kubelet/config.yaml",
-        ],
-        System::LikeRocky9 => &[
-            "dnf --version && ! command -v apt-get && ! command -v iptables",
-            "findmnt -no OPTIONS /tmp | grep -q noexec",
-            "test $(sudo sh -c umask) = 0027",
-        ],
-    };
-    for condition in conditions {
-        stage.check(
-            &format!("on {node}: {condition}"),
-            hosts.holds(node, condition),
-        );
-    }
 }
