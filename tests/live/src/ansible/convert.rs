@@ -13,7 +13,7 @@ use crate::{
     create::bring_up::healthy,
     harness::{
         bare::Bare,
-        foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Shape, WORKERS},
+        foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Names, Shape, WORKERS},
         judge::{listings, same},
         load::Load,
         pages::{self, Reading},
@@ -24,18 +24,28 @@ use crate::{
 const NAME: &str = "live-ansible-convert";
 const SUBNET: &str = "172.31.73.0/24";
 const CONVERT: &str = "quorate.cluster.convert";
+const WORKER: &str = WORKERS[0];
 
 /// Hashes of the control-plane node's files that a conversion changes and a rollback restores.
 const SWITCHED: &str = "sha256sum /etc/kubernetes/pki/apiserver.crt /etc/kubernetes/*.conf";
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
+    let one_worker = Names {
+        workers: vec![(WORKER, 101)],
+        ..Names::default()
+    };
+    let foreign = Foreign::make_of(stage, NAME, SUBNET, one_worker, &Shape::default())?;
     let hosts = &foreign.hosts;
-    let file = &conversion::cluster_file(stage, hosts, NAME)?;
-    conversion::trusted(stage, hosts, file)?;
+    let balancer = conversion::balancer_hosts(hosts)?;
+    let file = &conversion::file_of(stage, hosts, NAME, &balancer, &CONTROL_PLANE, &[WORKER])?;
+    let names = [
+        &[FIRST_NODE, WORKER][..],
+        &EMPTY_HOSTS.map(|(host, _)| host),
+    ]
+    .concat();
+    conversion::pinned(stage, hosts, file, &names)?;
     settle(stage, NAME)?;
-    let names = names();
     foreseen(stage, hosts, &names)?;
 
     let old = conversion::old_kubeconfig(stage, hosts)?;
@@ -54,7 +64,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     healthy(stage, file, Duration::from_secs(120))?;
     let api = conversion::api(stage, hosts, file, NAME)?;
-    api.whole(stage, hosts, &CONTROL_PLANE, &WORKERS)?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &[WORKER])?;
     before.unharmed(stage, &foreign)?;
     load.finish_unharmed(stage, &part)?;
     nothing_to_do(stage, hosts, CONVERT, file, &names)
@@ -121,14 +131,4 @@ fn refused(stage: &mut Stage, hosts: &Bare) -> Result<()> {
         said(&refused).contains("old-address-in-use"),
     );
     conversion::alone(stage, hosts)
-}
-
-fn names() -> Vec<&'static str> {
-    let empty = EMPTY_HOSTS.iter().map(|(host, _)| *host);
-    CONTROL_PLANE[..1]
-        .iter()
-        .copied()
-        .chain(WORKERS)
-        .chain(empty)
-        .collect()
 }

@@ -5,7 +5,10 @@ use std::{fs, process::Output};
 use anyhow::Result;
 use quorate_testkit::conform::Happened;
 
-use super::site::{ANSIBLE, OLDEST, changes, play, settle, trust};
+use super::{
+    cluster::{CONTROL_PLANE, Cluster, HOSTS, NAME},
+    site::{ANSIBLE, OLDEST, changes, play},
+};
 use crate::{
     harness::{
         bare::Bare,
@@ -15,50 +18,19 @@ use crate::{
     upgrade::minor::{KUBECTL, name_version},
 };
 
-const NAME: &str = "live-ansible-day2";
 const NEW: &str = crate::catalogue::PATCH_PAIR[1];
-const NETWORK: &str = "172.31.112";
-const HOSTS: [(&str, u8); 5] = [
-    ("cp-1", 11),
-    ("cp-2", 12),
-    ("cp-3", 13),
-    ("w-1", 101),
-    ("lb-1", 201),
-];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let hosts = Bare::make(stage, NAME, &format!("{NETWORK}.0/24"), &HOSTS)?;
-    let text = format!(
-        "apiVersion: quorate/v1\nbackups: false\n\
-         name: {NAME}\n\
-         kubernetes: {}\n\
-         endpoint:\n  host: api.{NAME}.internal\n  hostsFile: managed\n  \
-         balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: {NETWORK}.201 }}] }}\n\
-         controlPlane:\n  hosts:\n  \
-         - {{ name: cp-1, address: {NETWORK}.11 }}\n  \
-         - {{ name: cp-2, address: {NETWORK}.12 }}\n  \
-         - {{ name: cp-3, address: {NETWORK}.13 }}\n\
-         workers: {{ hosts: [{{ name: w-1, address: {NETWORK}.101 }}] }}\n\
-         network: {{ cni: flannel }}\n\
-         provider: {{ kind: ssh, user: root, identity: {} }}\n\
-         components: {{ source: bundle, path: {} }}\n",
-        stage.kubernetes(),
-        hosts.identity("cp-1")?.display(),
-        stage.bundle.display()
-    );
-    let file = stage.directory.join(format!("{NAME}.yaml"));
-    fs::write(&file, text)?;
-    let file = file.display().to_string();
-    settle(stage, NAME)?;
-    trust(stage, &hosts, &file, &HOSTS)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
+/// Runs the scenario `ansible-day2`. It upgrades the cluster and removes its worker, so it is the last of its chain.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let Cluster { hosts, file, .. } = cluster;
+    // The hosts are still blank if no scenario has run on them.
+    stage.succeed(&["apply", "--yes", "-f", file])?;
 
-    renewed(stage, &hosts)?;
-    maintained(stage, &hosts)?;
-    upgraded(stage, &hosts, &file)?;
-    removed(stage, &hosts, &file)?;
-    let locks = stage.json(&["lock", "show", "-f", &file, "-o", "json"])?;
+    renewed(stage, hosts)?;
+    maintained(stage, hosts)?;
+    upgraded(stage, hosts, file)?;
+    removed(stage, hosts, file)?;
+    let locks = stage.json(&["lock", "show", "-f", file, "-o", "json"])?;
     stage.check(
         "no host holds the lock",
         !locks.to_string().contains("\"operator\""),
@@ -151,7 +123,7 @@ fn upgraded(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let version = format!(
         "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes get --raw /version | grep -F v{NEW}"
     );
-    for node in ["cp-1", "cp-2", "cp-3"] {
+    for node in CONTROL_PLANE {
         stage.check(&format!("{node} serves {NEW}"), hosts.holds(node, &version));
     }
     changes_nothing(stage, "upgrade", &["-e", &variables], None)

@@ -1,23 +1,32 @@
 //! The Ansible collection.
 
-pub mod convert;
-pub mod day2;
-pub mod packages;
+mod cluster;
+mod convert;
+mod day2;
+mod packages;
 pub mod site;
 
+use self::cluster::Cluster;
 use crate::catalogue::{Chain, DEFAULT, Need, PATCH_PAIR, Scenario, Tier};
 
 pub const CHAINS: &[Chain] = &[
     Chain {
-        name: "ansible",
+        name: "ansible-bundle",
         tier: Tier::Full,
-        kubernetes: DEFAULT,
+        kubernetes: PATCH_PAIR,
         needs: &[Need::Ansible],
-        scenarios: &[Scenario {
-            name: "ansible",
-            about: "the Ansible collection creates a cluster after killed plays; control-plane nodes join, but not while one is down; apply creates the same hosts",
-            run: site::run,
-        }],
+        scenarios: &[
+            Scenario {
+                name: "ansible",
+                about: "the Ansible collection creates a cluster after killed plays; control-plane nodes join, but not while one is down; apply creates the same hosts",
+                run: |stage| stage.shared(Cluster::prepare, site::run),
+            },
+            Scenario {
+                name: "ansible-day2",
+                about: "plays renew certificates, run a command, reboot a control-plane node, upgrade to a patch release and remove a worker",
+                run: |stage| stage.shared(Cluster::prepare, day2::run),
+            },
+        ],
     },
     Chain {
         name: "ansible-convert",
@@ -31,24 +40,13 @@ pub const CHAINS: &[Chain] = &[
         }],
     },
     Chain {
-        name: "ansible-day2",
-        tier: Tier::Full,
-        kubernetes: PATCH_PAIR,
-        needs: &[Need::Ansible],
-        scenarios: &[Scenario {
-            name: "ansible-day2",
-            about: "plays renew certificates, run a command, reboot a control-plane node, upgrade to a patch release and remove a worker",
-            run: day2::run,
-        }],
-    },
-    Chain {
         name: "ansible-packages",
         tier: Tier::Full,
         kubernetes: DEFAULT,
         needs: &[Need::Ansible, Need::Packaging],
         scenarios: &[Scenario {
             name: "ansible-packages",
-            about: "plays create a cluster on Debian hosts from signed packages, not from forged ones, and after a power loss in apt; apply creates the same hosts",
+            about: "plays create a cluster on Debian hosts from signed packages, not from forged ones, and after a power loss in apt",
             run: packages::run,
         }],
     },

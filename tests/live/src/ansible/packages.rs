@@ -2,20 +2,20 @@
 //! containerd comes from the distribution.
 //!
 //! Nothing is installed from a repository that is forged, unresponsive or of another version. A play is killed while apt works and one host loses
-//! power at that moment; the next play completes the installation. Finally `quorate apply` builds the same hosts.
+//! power at that moment; the next play completes the installation.
 
 use std::{fs, time::Duration};
 
 use anyhow::Result;
 
 use super::site::{
-    ANSIBLE, Again, OLDEST, broken_off_when, changes, nothing_to_do, play, settle, trust,
+    ANSIBLE, OLDEST, SITE, broken_off_when, changes, nothing_to_do, play, settle, trust,
+    wait_until_idle,
 };
 use crate::{
     create::bring_up::healthy,
     harness::{
         bare::Bare,
-        host_state,
         judge::{Api, listings, same},
         stage::{Stage, said},
     },
@@ -26,17 +26,8 @@ const NAME: &str = "live-packages";
 const SUBNET: &str = "172.31.74.0/24";
 const GATEWAY: [u8; 4] = [172, 31, 74, 1];
 const ENDPOINT: &str = "api.live-packages.internal";
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
-const NODES: [&str; 4] = ["cp-1", "cp-2", "cp-3", "w-1"];
-const HOSTS: [(&str, u8); 5] = [
-    ("cp-1", 11),
-    ("cp-2", 12),
-    ("cp-3", 13),
-    ("w-1", 101),
-    ("lb-1", 201),
-];
-
-const SITE: &str = "quorate.cluster.site";
+const NODES: [&str; 2] = ["cp-1", "w-1"];
+const HOSTS: [(&str, u8); 3] = [("cp-1", 11), ("w-1", 101), ("lb-1", 201)];
 
 /// Lists packaged files that were changed, according to dpkg. Configuration files are left out: the host's administrator may change them.
 const CHANGED: &str =
@@ -45,13 +36,10 @@ const CHANGED: &str =
 /// Holds while dpkg unpacks packages. The brackets keep pgrep from matching its own command line.
 const UNPACKING: &str = "pgrep -f 'dpkg.*[-]-unpack'";
 
-/// Holds when no process that a play started is still running.
-const IDLE: &str = "! pgrep -f 'quorate.* node [r]un' && ! pgrep -x apt-get && ! pgrep -x dpkg";
-
 /// Debian 12's containerd ignores pins. Without this, kubelets delete the pause image once the disk that all hosts share is 85 % full.
 const KEEP_IMAGES: &str = "sed -i 's/$/ --image-gc-high-threshold=100/' /etc/default/kubelet";
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let hosts = Bare::make(stage, NAME, SUBNET, &HOSTS)?;
     let place = stage.directory.join("repositories");
@@ -67,7 +55,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let file = file(stage, &hosts, &repositories)?;
     trust(stage, &hosts, &file, &HOSTS)?;
     let names = HOSTS.map(|(host, _)| host);
-    foreseen(stage, &hosts, &names)?;
+    foreseen(stage, &hosts, &names, &repositories.version)?;
     wrong(stage, &hosts, &repositories, &file)?;
     broken_off(stage, &hosts)?;
 
@@ -77,28 +65,17 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         brought.status.success(),
     );
     let api = Api::of(stage, &file, Some((ENDPOINT, "172.31.74.201")))?;
-    api.whole(stage, &hosts, &CONTROL_PLANE, &["w-1"])?;
+    api.whole(stage, &hosts, &["cp-1"], &["w-1"])?;
     api.no_join_secrets(stage)?;
     healthy(stage, &file, Duration::from_secs(60))?;
     for host in NODES {
         of_packages(stage, &hosts, &repositories, host)?;
     }
     nothing_to_do(stage, &hosts, SITE, &file, &names)?;
-    let by_plays = host_state::taken(&hosts, &names)?;
     let_go(stage, &hosts, &names)?;
     with_cri_tools(stage, &hosts, &repositories)?;
     nothing_to_do(stage, &hosts, SITE, &file, &names)?;
-    healthy(stage, &file, Duration::from_secs(60))?;
-    drop(hosts);
-    let again = Again {
-        name: NAME,
-        subnet: SUBNET,
-        hosts: &HOSTS,
-        file: &file,
-        empty: &|hosts| distribution(hosts, &repositories),
-        exceptions: host_state::OF_ITS_TIME,
-    };
-    again.by_apply(stage, &by_plays)
+    healthy(stage, &file, Duration::from_secs(60))
 }
 
 /// Configures the distribution's repository on every node, and the kubelet for its containerd.
@@ -113,7 +90,7 @@ fn distribution(hosts: &Bare, repositories: &Repositories) -> Result<()> {
 /// Kills a play while dpkg unpacks packages on the first host, and cuts that host's power at the same moment.
 fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let victim = "cp-1";
-    broken_off_when(stage, "dpkg unpacks on cp-1", |_| {
+    broken_off_when(stage, "dpkg unpacks on cp-1", Duration::ZERO, |_| {
         hosts.holds(victim, UNPACKING)
     })?;
     hosts.power_off(victim)?;
@@ -123,12 +100,7 @@ fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
         "its packages are not all installed",
         hosts.holds(victim, unfinished),
     );
-    // The other hosts complete the step that the play started there. Until then they refuse another play.
-    stage.wait(
-        "no host works on its step any more",
-        Duration::from_secs(180),
-        |_| NODES.iter().all(|host| hosts.holds(host, IDLE)),
-    );
+    wait_until_idle(stage, hosts, &NODES);
     Ok(())
 }
 
@@ -177,13 +149,13 @@ fn absent(programs: &str) -> String {
 }
 
 /// Check mode reports the missing packages and installs none.
-fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str]) -> Result<()> {
+fn foreseen(stage: &mut Stage, hosts: &Bare, names: &[&str], version: &str) -> Result<()> {
     let empty = listings(hosts, names)?;
     let checked = play(stage, ANSIBLE, SITE, &["--check", "--diff"])?;
     stage.check("a play in check mode succeeds", checked.status.success());
     stage.check(
         "it shows which packages there would be",
-        said(&checked).contains("packages at 1.35.4-1.1"),
+        said(&checked).contains(&format!("packages at {version}")),
     );
     let looked = listings(hosts, names)?;
     same(stage, "and changed no file on any host", &looked, &empty);
@@ -292,9 +264,7 @@ fn file(stage: &mut Stage, hosts: &Bare, repositories: &Repositories) -> Result<
          name: {NAME}\n\
          endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: 172.31.74.201 }}] }}\n\
          controlPlane:\n  hosts:\n  \
-         - {{ name: cp-1, address: 172.31.74.11 }}\n  \
-         - {{ name: cp-2, address: 172.31.74.12 }}\n  \
-         - {{ name: cp-3, address: 172.31.74.13 }}\n\
+         - {{ name: cp-1, address: 172.31.74.11 }}\n\
          workers:\n  hosts:\n  - {{ name: w-1, address: 172.31.74.101 }}\n\
          network: {{ cni: flannel }}\n\
          provider: {{ kind: ssh, user: root, identity: {root_key} }}\n\

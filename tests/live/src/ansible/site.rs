@@ -21,11 +21,9 @@ use nix::{
 };
 use quorate_testkit::conform::Happened;
 
+use super::cluster::{CONTROL_PLANE, Cluster, ENDPOINT, HOSTS, NAME};
 use crate::{
-    create::{
-        bring_up::healthy,
-        ssh_serial::{admit, operators_key},
-    },
+    create::bring_up::healthy,
     harness::{
         bare::Bare,
         host_state,
@@ -35,17 +33,6 @@ use crate::{
     },
 };
 
-const NAME: &str = "live-ansible";
-const SUBNET: &str = "172.31.70.0/24";
-const ENDPOINT: &str = "api.live-ansible.internal";
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
-const HOSTS: [(&str, u8); 5] = [
-    ("cp-1", 11),
-    ("cp-2", 12),
-    ("cp-3", 13),
-    ("w-1", 101),
-    ("lb-1", 201),
-];
 /// The playbook that builds the cluster of the cluster file.
 pub const SITE: &str = "quorate.cluster.site";
 const LATER: [(&str, u8); 2] = [("cp-4", 14), ("cp-5", 15)];
@@ -69,16 +56,34 @@ const PROGRAMS: [(&str, &str); 2] = [
     (OLDEST, "ansible-playbook-oldest"),
 ];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let hosts = Bare::make(stage, NAME, SUBNET, &HOSTS)?;
-    let ops = operators_key(stage)?;
-    admit(&hosts, "w-1", "ops", &ops.1)?;
-    let file = files(stage, &hosts, &ops.0)?;
-    trust(stage, &hosts, &file, &HOSTS)?;
+/// Holds when no process that a play started is still running. The brackets keep pgrep from matching its own command line.
+const IDLE: &str = "! pgrep -f 'quorate.* node [r]un' && ! pgrep -x apt-get && ! pgrep -x dpkg";
+
+/// How long a play may continue after the event at which it is killed, in milliseconds.
+const KILL_DELAY_MAX_MS: usize = 2000;
+
+/// Runs the scenario `ansible`. It needs blank hosts, so it is the first of its chain.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let by_plays = with_plays(stage, &cluster.hosts, &cluster.file)?;
+    cluster.reinstall(stage)?;
+    stage.succeed(&["apply", "--yes", "-f", &cluster.file])?;
+    healthy(stage, &cluster.file, Duration::from_secs(60))?;
+    let by_apply = host_state::taken(&cluster.hosts, &HOSTS.map(|(host, _)| host))?;
+    host_state::same(
+        stage,
+        "hosts are the same, whether a play or `quorate apply` made them",
+        &by_plays,
+        &by_apply,
+        &[host_state::OF_ITS_TIME, &[BACKUPS]].concat(),
+    );
+    Ok(())
+}
+
+/// Creates and extends the cluster with plays. Returns the state of its hosts before the extension.
+fn with_plays(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<BTreeSet<String>> {
     let names = HOSTS.map(|(host, _)| host);
-    foreseen(stage, &hosts, &names)?;
-    broken_off(stage, &hosts)?;
+    foreseen(stage, hosts, &names)?;
+    broken_off(stage, hosts)?;
     let directory = stage.directory.clone();
     let reading = Reading {
         words: &[("prod", NAME)],
@@ -87,34 +92,24 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     };
     pages::run(stage, "ansible", &reading)?;
 
-    let api = Api::of(stage, &file, Some((ENDPOINT, "172.31.70.201")))?;
-    api.whole(stage, &hosts, &CONTROL_PLANE, &["w-1"])?;
+    let api = Api::of(stage, file, Some((ENDPOINT, "172.31.70.201")))?;
+    api.whole(stage, hosts, &CONTROL_PLANE, &["w-1"])?;
     api.no_join_secrets(stage)?;
-    healthy(stage, &file, Duration::from_secs(60))?;
+    healthy(stage, file, Duration::from_secs(60))?;
     for (host, _) in HOSTS {
         stage.check(
             &format!("no ticket lies on {host}"),
             hosts.holds(host, "test -z \"$(ls -A /run/quorate/tickets)\""),
         );
     }
-    scheduled(stage, &hosts, &CONTROL_PLANE);
+    scheduled(stage, hosts, &CONTROL_PLANE);
     let key = stage.directory.join("state/quorate/backup-identity.txt");
     stage.check("the controller has the key of the backups", key.is_file());
-    nothing_to_do(stage, &hosts, SITE, &file, &names)?;
-    turned(stage, &hosts, &names)?;
-    let by_plays = host_state::taken(&hosts, &names)?;
-    grown(stage, &hosts, &file, &api)?;
-    drop(hosts);
-    let exceptions = [host_state::OF_ITS_TIME, &[BACKUPS]].concat();
-    let again = Again {
-        name: NAME,
-        subnet: SUBNET,
-        hosts: &HOSTS,
-        file: &file,
-        empty: &|hosts| admit(hosts, "w-1", "ops", &ops.1),
-        exceptions: &exceptions,
-    };
-    again.by_apply(stage, &by_plays)
+    nothing_to_do(stage, hosts, SITE, file, &names)?;
+    turned(stage, hosts, &names)?;
+    let by_plays = host_state::taken(hosts, &names)?;
+    grown(stage, hosts, file, &api)?;
+    Ok(by_plays)
 }
 
 /// Checks that these control-plane nodes have the timer and a backup.
@@ -220,7 +215,7 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
         .iter()
         .map(|(host, number)| format!("  - {{ name: {host}, address: 172.31.70.{number} }}\n"))
         .collect();
-    let larger = text.replace("workers:\n", &format!("{added}workers:\n"));
+    let larger = text.replace("workers:", &format!("{added}workers:"));
     anyhow::ensure!(larger != text, "the cluster file has workers");
     fs::write(file, format!("{larger}backups: {{ keep: 7 }}\n"))?;
     trust(stage, hosts, file, &LATER)?;
@@ -274,47 +269,6 @@ fn grown(stage: &mut Stage, hosts: &Bare, file: &str, api: &Api) -> Result<()> {
     Ok(())
 }
 
-/// Builds the same cluster on the same hosts, blank again.
-pub struct Again<'a> {
-    pub name: &'a str,
-    pub subnet: &'a str,
-    pub hosts: &'a [(&'a str, u8)],
-    pub file: &'a str,
-    /// Prepares blank hosts as their owner does.
-    pub empty: &'a dyn Fn(&Bare) -> Result<()>,
-    /// Differences that are allowed.
-    pub exceptions: &'a [host_state::Exception],
-}
-
-impl Again<'_> {
-    /// Builds the cluster with `quorate apply` and compares its hosts with those that plays built.
-    pub fn by_apply(&self, stage: &mut Stage, by_plays: &BTreeSet<String>) -> Result<()> {
-        let Self { name, file, .. } = self;
-        stage.succeed(&["local", "destroy", "--cluster", name, "--yes"])?;
-        stage.tell(name, Happened::AllDestroyed);
-        let pinned = format!("state/quorate/clusters/{name}/known_hosts");
-        fs::remove_file(stage.directory.join(pinned))?;
-        let hosts = Bare::make(stage, name, self.subnet, self.hosts)?;
-        (self.empty)(&hosts)?;
-        let root_key = hosts.identity("cp-1")?.display().to_string();
-        let text = fs::read_to_string(file)?;
-        anyhow::ensure!(text.contains(&root_key), "the hosts have another key now");
-        trust(stage, &hosts, file, self.hosts)?;
-        stage.succeed(&["apply", "--yes", "-f", file])?;
-        healthy(stage, file, Duration::from_secs(60))?;
-        let names: Vec<&str> = self.hosts.iter().map(|(host, _)| *host).collect();
-        let by_apply = host_state::taken(&hosts, &names)?;
-        host_state::same(
-            stage,
-            "hosts are the same, whether a play or `quorate apply` made them",
-            by_plays,
-            &by_apply,
-            self.exceptions,
-        );
-        Ok(())
-    }
-}
-
 /// Pins the SSH host keys of these hosts.
 pub fn trust(stage: &mut Stage, hosts: &Bare, file: &str, which: &[(&str, u8)]) -> Result<()> {
     let mut trust = vec!["trust".to_owned(), "-f".to_owned(), file.to_owned()];
@@ -323,29 +277,6 @@ pub fn trust(stage: &mut Stage, hosts: &Bare, file: &str, which: &[(&str, u8)]) 
     }
     stage.succeed(&trust.iter().map(String::as_str).collect::<Vec<_>>())?;
     Ok(())
-}
-
-/// Writes the cluster file and runs [`settle`] for it.
-fn files(stage: &mut Stage, hosts: &Bare, ops_key: &str) -> Result<String> {
-    let root_key = hosts.identity("cp-1")?.display().to_string();
-    let text = format!(
-        "apiVersion: quorate/v1\n\
-         name: {NAME}\n\
-         endpoint:\n  host: {ENDPOINT}\n  hostsFile: managed\n  balancer: {{ kind: quorate, hosts: [{{ name: lb-1, address: 172.31.70.201 }}] }}\n\
-         controlPlane:\n  hosts:\n  \
-         - {{ name: cp-1, address: 172.31.70.11 }}\n  \
-         - {{ name: cp-2, address: 172.31.70.12 }}\n  \
-         - {{ name: cp-3, address: 172.31.70.13 }}\n\
-         workers:\n  hosts:\n  - {{ name: w-1, address: 172.31.70.101, user: ops, sudo: true, identity: {ops_key} }}\n\
-         network: {{ cni: flannel }}\n\
-         provider: {{ kind: ssh, user: root, identity: {root_key} }}\n\
-         components: {{ source: bundle, path: {} }}\n",
-        stage.bundle.display()
-    );
-    let file = stage.directory.join(format!("{NAME}.yaml"));
-    fs::write(&file, text)?;
-    settle(stage, NAME)?;
-    Ok(file.display().to_string())
 }
 
 /// Sets up every Ansible version, the collection, and the inventory and settings of the guide for the cluster file with that name.
@@ -404,8 +335,8 @@ pub fn play(stage: &Stage, which: &str, book: &str, more: &[&str]) -> Result<Out
     Ok(output)
 }
 
-/// Kills plays at three moments: when the first host has containerd, when the first control-plane node has its etcd, and when etcd has a learner. The
-/// lock stays on the hosts, and the next play continues.
+/// Kills three plays, each at a seeded delay after an event: the first host has containerd, it has its etcd, and etcd has a learner. The lock stays on
+/// the hosts, and the next play continues.
 fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let learner = format!("{ETCDCTL} member list | grep -q 'true$'");
     for (when, condition) in [
@@ -419,15 +350,27 @@ fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
         ),
         ("etcd has a learner", learner.as_str()),
     ] {
-        broken_off_when(stage, when, |_| hosts.holds("cp-1", condition))?;
+        let delay = Duration::from_millis(stage.random(KILL_DELAY_MAX_MS) as u64);
+        broken_off_when(stage, when, delay, |_| hosts.holds("cp-1", condition))?;
+        wait_until_idle(stage, hosts, &HOSTS.map(|(host, _)| host));
     }
     Ok(())
 }
 
-/// Starts a play of the collection and kills it with all its workers once the condition holds.
+/// Waits until hosts have completed the steps that a killed play started there. Until then they refuse another play.
+pub fn wait_until_idle(stage: &mut Stage, hosts: &Bare, names: &[&str]) {
+    stage.wait(
+        "no host works on its step any more",
+        Duration::from_secs(180),
+        |_| names.iter().all(|host| hosts.holds(host, IDLE)),
+    );
+}
+
+/// Starts a play of the collection. Once the condition holds and the delay has passed, kills it with all its workers.
 pub fn broken_off_when(
     stage: &mut Stage,
     when: &str,
+    delay: Duration,
     condition: impl FnMut(&Stage) -> bool,
 ) -> Result<()> {
     let log = fs::File::create(stage.directory.join("broken-off.log"))?;
@@ -439,10 +382,11 @@ pub fn broken_off_when(
         .spawn()
         .context("failed to start ansible-playbook")?;
     let came = stage.wait(
-        &format!("a play is killed when {when}"),
+        &format!("a play is killed {delay:?} after {when}"),
         Duration::from_secs(600),
         condition,
     );
+    std::thread::sleep(delay);
     let group = Pid::from_raw(i32::try_from(child.id())?);
     let _it_may_have_ended = killpg(group, Signal::SIGKILL);
     let ended = child.wait()?;
