@@ -4,42 +4,38 @@ use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 
+use super::cluster::{CONTROL_PLANE, Cluster};
 use crate::{
     create::bring_up::healthy,
     harness::stage::{Stage, said},
 };
 
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
-
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster("live-certs", "172.31.73.0/24", 3, 1)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let kubeconfig = stage.directory.join("kubeconfig");
+/// Runs this scenario.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, kubeconfig) = (&cluster.file, &cluster.api.kubeconfig);
     let out = kubeconfig.display().to_string();
-    stage.succeed(&["kubeconfig", "-f", &file, "--out", &out])?;
-    renewed(stage, &file)?;
+    renewed(stage, file)?;
 
     // The certificates of all nodes expire while the machines are off, as in a cluster that nobody has used for a year.
     for host in CONTROL_PLANE {
-        issue(stage, &file, host, "1s")?;
-        stage.succeed(&["local", "power-off", host, "-f", &file])?;
+        issue(stage, file, host, "1s")?;
+        stage.succeed(&["local", "power-off", host, "-f", file])?;
     }
     for host in CONTROL_PLANE {
-        stage.succeed(&["local", "power-on", host, "-f", &file])?;
+        stage.succeed(&["local", "power-on", host, "-f", file])?;
     }
     stage.wait(
         "once the hosts have booted, `quorate status` fails and names the command that helps",
         Duration::from_secs(60),
         |stage| {
-            let status = stage.quorate(&["status", "-f", &file]);
+            let status = stage.quorate(&["status", "-f", file]);
             status.is_ok_and(|it| !it.status.success() && said(&it).contains("quorate certs renew"))
         },
     );
-    stage.succeed(&["certs", "renew", "--yes", "-f", &file])?;
-    healthy(stage, &file, Duration::from_secs(120))?;
-    stage.succeed(&["kubeconfig", "-f", &file, "--out", &out, "--force"])?;
-    reaches_kubelets(stage, &file, &kubeconfig)
+    stage.succeed(&["certs", "renew", "--yes", "-f", file])?;
+    healthy(stage, file, Duration::from_secs(120))?;
+    stage.succeed(&["kubeconfig", "-f", file, "--out", &out, "--force"])?;
+    reaches_kubelets(stage, file, kubeconfig)
 }
 
 /// Renews the certificates of one node that expire within the hour. etcd and API server do not restart.

@@ -4,7 +4,10 @@ use std::{fs, time::Duration};
 
 use anyhow::Result;
 
-use super::certificates::issue;
+use super::{
+    certificates::issue,
+    cluster::{CONTROL_PLANE, Cluster},
+};
 use crate::{
     create::bring_up::healthy,
     harness::{
@@ -13,9 +16,7 @@ use crate::{
     },
 };
 
-const CASE: &str = "external-ca";
-
-const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const SCENARIO: &str = "external-ca";
 
 /// The CAs by their names in the guide, and below `/etc/kubernetes/pki`.
 const CAS: [(&str, &str); 3] = [
@@ -24,11 +25,10 @@ const CAS: [(&str, &str); 3] = [
     ("front-proxy", "front-proxy-ca"),
 ];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster("live-extca", "172.31.113.0/24", 3, 0)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    move_keys(stage, &file)?;
+/// Runs this scenario.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let file = &cluster.file;
+    move_keys(stage, file)?;
     let plain = [
         "certs",
         "renew",
@@ -36,7 +36,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "400",
         "--yes",
         "-f",
-        &file,
+        file,
     ];
     refused(stage, &plain, "quorate certs csr")?;
 
@@ -46,16 +46,16 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         words: &[("cluster.yaml", file.as_str())],
         after: &|_, _| Ok(()),
     };
-    pages::run_block(stage, CASE, "quorate certs csr", &reading)?;
-    pages::run_block(stage, CASE, "for csr", &reading)?;
+    pages::run_block(stage, SCENARIO, "quorate certs csr", &reading)?;
+    pages::run_block(stage, SCENARIO, "for csr", &reading)?;
 
     let signed = [
-        "certs", "renew", "--signed", "requests", "--yes", "-f", &file,
+        "certs", "renew", "--signed", "requests", "--yes", "-f", file,
     ];
     let files = "cd /etc/kubernetes && cat *.conf pki/*.crt pki/etcd/*.crt | sha256sum";
-    let before = on_all(stage, &file, files)?;
+    let before = on_all(stage, file, files)?;
     refused(stage, &signed, "--cluster-signing-key-file")?;
-    stop_signing(stage, &file)?;
+    stop_signing(stage, file)?;
     let peer = |node: &str| directory.join(format!("requests/etcd/{node}_etcd-peer.crt"));
     let right = fs::read_to_string(peer("cp-3"))?;
     fs::copy(peer("cp-2"), peer("cp-3"))?;
@@ -64,7 +64,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         &signed,
         "pki/etcd/peer.crt on cp-3: it is for another key",
     )?;
-    let after = on_all(stage, &file, files)?;
+    let after = on_all(stage, file, files)?;
     stage.check_eq("the refusals changed nothing", &after, &before);
     // As an editor on Windows saves it.
     fs::write(
@@ -73,9 +73,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     )?;
 
     let processes = "pgrep -x 'etcd|kube-apiserver' | sort";
-    let before = on_all(stage, &file, processes)?;
-    pages::run_block(stage, CASE, "quorate certs renew", &reading)?;
-    let after = on_all(stage, &file, processes)?;
+    let before = on_all(stage, file, processes)?;
+    pages::run_block(stage, SCENARIO, "quorate certs renew", &reading)?;
+    let after = on_all(stage, file, processes)?;
     stage.check_eq("etcd and API server did not restart", &after, &before);
     for host in CONTROL_PLANE {
         for (port, name) in [
@@ -88,7 +88,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             let shown = format!(
                 "openssl s_client -connect $(hostname -i | cut -d' ' -f1):{port} </dev/null 2>/dev/null; true"
             );
-            let served = serial(&stage.on_host(&file, host, &shown)?);
+            let served = serial(&stage.on_host(file, host, &shown)?);
             stage.check(
                 &format!("{host}:{port} shows a certificate"),
                 served.is_some(),
@@ -100,7 +100,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             );
         }
     }
-    healthy(stage, &file, Duration::from_secs(60))?;
+    healthy(stage, file, Duration::from_secs(60))?;
     let again = stage.succeed(&signed)?;
     stage.check(
         "a second run has nothing to do",
@@ -109,12 +109,12 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     // With only some of the keys, a host still renews the certificates of those CAs.
     stage.on_host(
-        &file,
+        file,
         "cp-2",
         "mv /root/etcd.key /etc/kubernetes/pki/etcd/ca.key",
     )?;
-    issue(stage, &file, "cp-2", "48h")?;
-    let mixed = stage.succeed(&["certs", "renew", "--yes", "-f", &file])?;
+    issue(stage, file, "cp-2", "48h")?;
+    let mixed = stage.succeed(&["certs", "renew", "--yes", "-f", file])?;
     let renewed = said(&mixed).contains("Renew the certificates of cp-2");
     stage.check("cp-2 renews the certificates of etcd itself", renewed);
     Ok(())

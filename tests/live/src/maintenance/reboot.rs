@@ -1,8 +1,9 @@
-//! All nodes of a cluster reboot one after the other under load, and clients notice nothing but reconnections. Then a command runs on nodes, and a worker is removed.
+//! Under load, etcd is defragmented, and two nodes that have lost their sandbox image reboot. Then a command runs on nodes, and etcd runs out of space.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use quorate_testkit::conform::Happened;
 
+use super::cluster::{CONTROL_PLANE, Cluster, NAME};
 use crate::harness::{
     judge::ETCDCTL,
     load::Load,
@@ -11,66 +12,45 @@ use crate::harness::{
 
 const NODES: [&str; 4] = ["cp-1", "cp-2", "cp-3", "w-1"];
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster("live-reboot", "172.31.75.0/24", 3, 1)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
+/// One node of each role.
+const CHOSEN: [&str; 2] = ["cp-2", "w-1"];
+
+/// Runs this scenario.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, api) = (&cluster.file, &cluster.api);
     let boots = |stage: &Stage| -> Result<Vec<String>> {
         let read = "cat /proc/sys/kernel/random/boot_id";
         NODES
             .iter()
-            .map(|node| stage.on_host(&file, node, read))
+            .map(|node| stage.on_host(file, node, read))
             .collect()
     };
     let before = boots(stage)?;
-    let kubeconfig = stage.directory.join("kubeconfig");
-    let out = kubeconfig.display().to_string();
-    stage.succeed(&["kubeconfig", "-f", &file, "--out", &out])?;
-    let load = Load::start(&kubeconfig)?;
+    let load = Load::start_at(&api.kubeconfig, None, "quorate-live-reboot")?;
     let mut parts = vec![("defragmentation", load.now())];
-    stage.succeed(&["etcd", "defrag", "--yes", "-f", &file])?;
-    lose_sandbox_image(stage, &file)?;
-    parts.push(("reboot of all nodes", load.now()));
-    let all = stage.succeed(&["reboot", "--all", "--yes", "-f", &file])?;
+    stage.succeed(&["etcd", "defrag", "--yes", "-f", file])?;
+    lose_sandbox_image(stage, file)?;
+    parts.push(("reboot", load.now()));
+    let rebooted = stage.succeed(&[&["reboot"], &CHOSEN[..], &["--yes", "-f", file]].concat())?;
     load.finish(stage, &parts)?;
     stage.check(
         "the cluster is healthy afterwards",
-        said(&all).contains("live-reboot: healthy"),
+        said(&rebooted).contains(&format!("{NAME}: healthy")),
     );
     let after = boots(stage)?;
-    stage.check(
-        "every node has booted once",
-        before
-            .iter()
-            .zip(&after)
-            .all(|(before, after)| before != after),
+    let booted = (0..NODES.len()).filter(|at| before[*at] != after[*at]);
+    stage.check_eq(
+        "exactly the named nodes have booted",
+        &booted.map(|at| NODES[at]).collect::<Vec<_>>(),
+        &CHOSEN.to_vec(),
     );
-    let nodes = stage.kubectl(&kubeconfig, &["get", "nodes", "--no-headers"])?;
+    let nodes = api.kubectl(stage, &["get", "nodes", "--no-headers"])?;
     stage.check(
         "all nodes are Ready and accept pods",
         nodes.lines().count() == 4 && !nodes.contains("NotReady") && !nodes.contains("Disabled"),
     );
-    maintain(stage, &file)?;
-    out_of_space(stage, &file)?;
-
-    let text = std::fs::read_to_string(&file)?;
-    let (before, workers) = text
-        .split_once("\nworkers:")
-        .context("the file has workers")?;
-    std::fs::write(
-        &file,
-        format!(
-            "{before}\nworkers:{}",
-            workers.replacen("count: 1", "count: 0", 1)
-        ),
-    )?;
-    let removed = said(&stage.succeed(&["remove", "w-1", "--yes", "-f", &file])?);
-    let nodes = stage.kubectl(&kubeconfig, &["get", "nodes", "--no-headers"])?;
-    stage.check(
-        "the worker was reset, and its Node is gone",
-        removed.contains("ok w-1: host is reset") && !nodes.contains("w-1"),
-    );
-    Ok(())
+    maintain(stage, file)?;
+    out_of_space(stage, file)
 }
 
 /// Deletes the image without which a node starts no pod after its reboot.
@@ -78,16 +58,15 @@ fn lose_sandbox_image(stage: &mut Stage, file: &str) -> Result<()> {
     // containerd also knows it by its ID.
     let prune = r#"set -e; digest=$(ctr -n k8s.io images ls | awk '$1 ~ "/pause:" { print $3 }')
         ctr -n k8s.io images rm --sync $(ctr -n k8s.io images ls -q "target.digest==$digest")"#;
-    let nodes = ["cp-2", "w-1"];
-    for node in nodes {
+    for node in CHOSEN {
         stage.on_host(file, node, prune)?;
-        stage.tell("live-reboot", Happened::SandboxImageDeleted(node.parse()?));
+        stage.tell(NAME, Happened::SandboxImageDeleted(node.parse()?));
     }
     let status = stage.quorate(&["status", "-f", file])?;
     let is_reported = |node: &&str| said(&status).contains(&format!("{node}: the sandbox image"));
     stage.check(
         "status names the nodes that lost their sandbox image",
-        status.status.code() == Some(10) && NODES.into_iter().filter(is_reported).eq(nodes),
+        status.status.code() == Some(10) && NODES.into_iter().filter(is_reported).eq(CHOSEN),
     );
     Ok(())
 }
@@ -110,13 +89,14 @@ fn maintain(stage: &mut Stage, file: &str) -> Result<()> {
         "pending reboots are shown",
         said(&done).contains("reboot required: cp-2, w-1"),
     );
-    for node in ["cp-2", "w-1"] {
+    for node in CHOSEN {
         let ran = stage.on_host(file, node, "cat /root/ran")?;
         stage.check_eq(
             &format!("the command ran once on {node}, as it was typed"),
             &ran.trim(),
             &"100%n a /root",
         );
+        stage.on_host(file, node, "rm /run/reboot-required")?;
     }
     Ok(())
 }
@@ -136,7 +116,7 @@ fn out_of_space(stage: &mut Stage, file: &str) -> Result<()> {
     stage.check("etcd rejects writes", !writes(stage));
     stage.succeed(&["etcd", "defrag", "--yes", "-f", file])?;
     stage.check("etcd accepts writes again", writes(stage));
-    for node in &NODES[..3] {
+    for node in CONTROL_PLANE {
         let bytes: u64 = stage
             .on_host(file, node, "stat -c %s /var/lib/etcd/member/snap/db")?
             .trim()

@@ -1,16 +1,14 @@
-//! Components get arguments and files from the cluster file: in a new cluster, in a running one, and on a replaced node.
+//! Components get arguments, files and timers from the cluster file: in a new cluster, in a running one, and on a replaced node.
 
 use std::fs;
 
 use anyhow::Result;
 
-use crate::harness::{
-    judge::Api,
-    load::Load,
-    stage::{Stage, said},
+use super::{
+    cluster::{CONTROL_PLANE, Cluster},
+    tune::{all_are_tuned, tune},
 };
-
-const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+use crate::harness::stage::{Stage, said};
 
 pub const FILES: [(&str, &str); 4] = [
     (
@@ -36,7 +34,7 @@ pub const FILES: [(&str, &str); 4] = [
 ];
 
 /// Without the grace period, each API server would wait 30 s for its watches.
-const SETTINGS: &str = "\
+pub(super) const SETTINGS: &str = "\
 apiServer:
   auditPolicy: audit.yaml
   authenticationConfig: authentication.yaml
@@ -52,27 +50,20 @@ etcd: { extraArgs: { quota-backend-bytes: 4294967296 } }
 kubelet: { extraArgs: { max-pods: 50 } }
 ";
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = stage.local_cluster("live-settings", "172.31.95.0/24", 3, 0)?;
-    for (name, text) in FILES {
-        fs::write(stage.directory.join(name), text)?;
-    }
-    let first = fs::read_to_string(&file)? + SETTINGS;
-    fs::write(&file, &first)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let api = Api::of(stage, &file, None)?;
-    for node in NODES {
+/// Runs this scenario.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, api) = (&cluster.file, &cluster.api);
+    for node in CONTROL_PLANE {
         in_effect(
             stage,
-            &file,
+            file,
             node,
             "first",
             &["--event-ttl=2h", "--max-pods=50"],
         )?;
     }
 
-    let second = first
+    let second = fs::read_to_string(file)?
         .replace("event-ttl: 2h", "event-ttl: 3h")
         .replace("max-pods: 50", "max-pods: 60")
         .replace("first.example.org", "second.example.org")
@@ -80,13 +71,12 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             "    enable-admission-plugins: NodeRestriction,NamespaceExists\n",
             "",
         );
-    fs::write(&file, &second)?;
-    let plan = said(&stage.quorate(&["plan", "-f", &file])?);
+    fs::write(file, second)?;
+    let plan = said(&stage.quorate(&["plan", "-f", file])?);
     stage.check("`plan` names `tune`", plan.contains("`quorate tune`"));
-    let load = Load::start(&api.kubeconfig)?;
-    let parts = [("changing settings", load.now())];
-    stage.succeed(&["tune", "--yes", "-f", &file])?;
-    load.finish(stage, &parts)?;
+    // One pass over the nodes changes these settings and the timers.
+    tune(stage, file, api)?;
+    let second = fs::read_to_string(file)?;
     let stored = ["-n", "kube-system", "get", "cm", "kubeadm-config", "-oyaml"];
     let stored = api.kubectl(stage, &stored)?;
     stage.check(
@@ -95,29 +85,29 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     );
 
     let manifest = "cat /etc/kubernetes/manifests/kube-apiserver.yaml";
-    let before = stage.on_host(&file, "cp-1", manifest)?;
-    fs::write(&file, second.replace("event-ttl", "event-tll"))?;
-    let failed = stage.quorate(&["tune", "--yes", "-f", &file])?;
+    let before = stage.on_host(file, "cp-1", manifest)?;
+    fs::write(file, second.replace("event-ttl", "event-tll"))?;
+    let failed = stage.quorate(&["tune", "--yes", "-f", file])?;
     stage.say(&said(&failed));
     stage.check(
         "a typo stops the roll with the API server's error",
         !failed.status.success() && said(&failed).contains("unknown flag: --event-tll"),
     );
-    let after = stage.on_host(&file, "cp-1", manifest)?;
+    let after = stage.on_host(file, "cp-1", manifest)?;
     stage.check("the previous manifest is back", before == after);
-    fs::write(&file, &second)?;
-    stage.succeed(&["tune", "--yes", "-f", &file])?;
+    fs::write(file, &second)?;
+    stage.succeed(&["tune", "--yes", "-f", file])?;
 
-    stage.succeed(&["replace", "cp-3", "--yes", "-f", &file])?;
+    stage.succeed(&["replace", "cp-3", "--yes", "-f", file])?;
     let flags = [
         "--event-ttl=3h",
         "--max-pods=60",
         "--enable-admission-plugins=NodeRestriction",
     ];
-    for node in NODES {
-        in_effect(stage, &file, node, "second", &flags)?;
+    for node in CONTROL_PLANE {
+        in_effect(stage, file, node, "second", &flags)?;
     }
-    Ok(())
+    all_are_tuned(stage, file)
 }
 
 /// Checks the processes of a node, and its own API server under an additional name.

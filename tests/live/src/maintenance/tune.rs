@@ -17,17 +17,11 @@ use crate::{
     },
 };
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let (file, api) = create(stage)?;
-    tune(stage, &file, &api)?;
-    stage.succeed(&["replace", "cp-1", "--yes", "-f", &file])?;
-    all_are_tuned(stage, &file)
-}
-
 /// Runs the benchmark.
 pub fn bench(stage: &mut Stage) -> Result<()> {
-    let (file, api) = create(stage)?;
+    let file = stage.local_cluster("live-tune", "172.31.97.0/24", 3, 1)?;
+    stage.succeed(&["apply", "--yes", "-f", &file])?;
+    let api = Api::of(stage, &file, None)?;
     let before = failovers(stage, &file, &api)?;
     tune(stage, &file, &api)?;
     let after = failovers(stage, &file, &api)?;
@@ -40,16 +34,10 @@ pub fn bench(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-fn create(stage: &mut Stage) -> Result<(String, Api)> {
-    let file = stage.local_cluster("live-tune", "172.31.97.0/24", 3, 1)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let api = Api::of(stage, &file, None)?;
-    Ok((file, api))
-}
-
-fn tune(stage: &mut Stage, file: &str, api: &Api) -> Result<()> {
+/// Adds short timers to the cluster file, and runs `quorate tune` under load.
+pub(super) fn tune(stage: &mut Stage, file: &str, api: &Api) -> Result<()> {
     let text = fs::read_to_string(file)?.replace("count: 3", "count: 3, leaderLeaseSeconds: 6");
-    fs::write(file, format!("{text}etcd: {{ timers: auto }}\n"))?;
+    fs::write(file, with_timers(&text, "auto"))?;
     let load = Load::start(&api.kubeconfig)?;
     stage.wait("`auto` derives timers", Duration::from_secs(300), |stage| {
         std::thread::sleep(Duration::from_secs(3));
@@ -60,7 +48,7 @@ fn tune(stage: &mut Stage, file: &str, api: &Api) -> Result<()> {
     // These are its shortest ones. On a busy machine it chooses longer ones.
     fs::write(
         file,
-        text + "etcd: { timers: { heartbeatMs: 40, electionMs: 400 } }\n",
+        with_timers(&text, "{ heartbeatMs: 40, electionMs: 400 }"),
     )?;
     let parts = [("tuning", load.now())];
     let tuned = stage.succeed(&["tune", "--yes", "-f", file])?;
@@ -69,7 +57,16 @@ fn tune(stage: &mut Stage, file: &str, api: &Api) -> Result<()> {
     all_are_tuned(stage, file)
 }
 
-fn all_are_tuned(stage: &mut Stage, file: &str) -> Result<()> {
+/// The text of a cluster file, which may have other keys for etcd, with these timers.
+fn with_timers(text: &str, timers: &str) -> String {
+    match text.split_once("\netcd: {") {
+        Some((before, rest)) => format!("{before}\netcd: {{ timers: {timers},{rest}"),
+        None => format!("{text}etcd: {{ timers: {timers} }}\n"),
+    }
+}
+
+/// Checks that the processes of all control-plane nodes have the timers of [`tune`].
+pub(super) fn all_are_tuned(stage: &mut Stage, file: &str) -> Result<()> {
     for node in ["cp-1", "cp-2", "cp-3"] {
         let arguments = stage.on_host(file, node, "cat /proc/[0-9]*/cmdline || true")?;
         let counts = [
