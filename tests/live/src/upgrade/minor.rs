@@ -1,20 +1,19 @@
-//! Upgrades to the next minor version: of a cluster that Quorate created ([`run`]), and of one that kubeadm created ([`existing`]).
+//! An upgrade to the next minor version that is blocked, paused and rolled back ([`run`]), and the checks that upgrades share.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, process::Stdio, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
 use anyhow::{Result, bail};
 
-use crate::{
-    convert::existing::{self, NODES},
-    harness::{
-        bare::Bare,
-        load::Load,
-        pages::{self, Reading},
-        stage::{Stage, said, tail},
-    },
+use crate::harness::{
+    bare::Bare,
+    load::Load,
+    pages::{self, Reading},
+    stage::{Stage, said, tail},
 };
 
-const NEW: &str = "1.36.8";
+pub(super) const NEW: &str = "1.36.8";
+
+const NODES: [&str; 4] = ["cp-1", "cp-2", "cp-3", "w-1"];
 
 /// A feature gate that the old version knows, and the new one rejects.
 const REMOVED_GATE: &str = "TopologyAwareHints";
@@ -22,7 +21,7 @@ const REMOVED_GATE: &str = "TopologyAwareHints";
 const SCHEDULER: &str = "/etc/kubernetes/manifests/kube-scheduler.yaml";
 pub const KUBECTL: &str = "kubectl --kubeconfig /etc/kubernetes/admin.conf";
 
-/// Runs the case `upgrade`.
+/// Runs the scenario `upgrade`.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let file = stage.local_cluster("live-upgrade", "172.31.78.0/24", 3, 1)?;
     stage.succeed(&["apply", "--yes", "-f", &file])?;
@@ -86,29 +85,13 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         &["upgrade-unfinished"],
     )?;
 
-    parts.push(("rollback of a control-plane node", load.now()));
-    let image = format!("quorate.local/kube-scheduler:v{NEW}");
-    hosts.run(
-        "cp-2",
-        &format!(
-            "ctr -n k8s.io images tag --force {} {image}",
-            stage.image("pause")?
-        ),
-    )?;
-    let manifests = || hosts.run("cp-2", "sha256sum /etc/kubernetes/manifests/*");
-    let before = manifests()?;
-    stops(
-        stage,
-        &upgrade,
-        &["kube-scheduler", "the previous version is healthy"],
-    )?;
-    stage.check_eq("it has its previous manifests", &manifests()?, &before);
-    hosts.run("cp-2", &format!("ctr -n k8s.io images rm {image}"))?;
-
-    parts.push(("rollback of an add-on", load.now()));
+    parts.push((
+        "the other control-plane nodes; rollback of an add-on",
+        load.now(),
+    ));
     roll_back_dns(stage, &hosts, &upgrade)?;
 
-    parts.push(("the other nodes", load.now()));
+    parts.push(("the kubelets", load.now()));
     hosts.run(
         "w-1",
         &format!("echo KUBELET_EXTRA_ARGS={gate} >/etc/default/kubelet"),
@@ -145,10 +128,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "a manual change is kept",
         hosts.holds("cp-3", &format!("grep profiling=false {SCHEDULER}")),
     );
-    upgraded(stage, &hosts, &file)?;
-    // A new node is compared with the upgraded ones before it joins.
-    stage.succeed(&["replace", "cp-3", "--yes", "-f", &file])?;
-    Ok(())
+    upgraded(stage, &hosts, &NODES, &file)
 }
 
 /// Runs the upgrade with an image of CoreDNS that never becomes ready, and repairs that image.
@@ -176,93 +156,6 @@ fn roll_back_dns(stage: &mut Stage, hosts: &Bare, upgrade: &[&str]) -> Result<()
         hosts.run(node, &format!("{tag} {new}-kept {new}; {pin}"))?;
     }
     Ok(())
-}
-
-/// Runs the case `upgrade-existing`.
-pub fn existing(stage: &mut Stage) -> Result<()> {
-    let (foreign, file) = existing::adopted(stage)?;
-    let hosts = &foreign.hosts;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    let old = package("/usr/local/bin", stage.kubernetes());
-    hosts.run(
-        "w-1",
-        &format!("{old}\ndpkg -i kubelet.deb; apt-mark hold kubelet"),
-    )?;
-    let webhook = "{ apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: { name: gone }, webhooks: \
-        [{ name: gone.example.org, sideEffects: None, admissionReviewVersions: [v1], clientConfig: { service: { namespace: default, name: gone } } }] }";
-    foreign.on_first_node(&format!("echo '---\n{webhook}' | kubectl create -f -"))?;
-    name_version(stage, &file, NEW)?;
-    let upgrade = ["upgrade", "--yes", "-f", &file];
-    stops(
-        stage,
-        &upgrade,
-        &[
-            &format!("registry.k8s.io/kube-proxy:v{NEW}"),
-            "the package kubelet",
-            "default/gone",
-        ],
-    )?;
-
-    hosts.run("w-1", &package("/var/lib/quorate/bundles/*/bin", NEW))?;
-    for node in NODES {
-        hosts.run(node, &format!(
-            "cd /var/lib/quorate/bundles/*/
-            for image in $(bin/kubeadm config images list --kubernetes-version v{NEW}); do
-              name=${{image##*/}}; name=${{name%:*}}
-              ctr -n k8s.io images import images/$name.tar
-              ctr -n k8s.io images tag --force $(ctr -n k8s.io images ls -q | grep quorate.local/$name:) $image
-            done"))?;
-    }
-    let upgrade = [&upgrade[..], &["--accept", "upgrade-risk=cp-1"]].concat();
-    let mut process = stage.command(&upgrade).stdout(Stdio::null()).spawn()?;
-    stage.wait(
-        "the second node is being switched",
-        Duration::from_secs(400),
-        |_| {
-            hosts.holds(
-                "cp-2",
-                &format!("grep -q {NEW} /etc/kubernetes/manifests/kube-apiserver.yaml"),
-            ) || !matches!(process.try_wait(), Ok(None))
-        },
-    );
-    stage.check(
-        "the command is still running",
-        process.try_wait()?.is_none(),
-    );
-    process.kill()?;
-    process.wait()?;
-    hosts.power_off("cp-2")?;
-    hosts.power_on("cp-2")?;
-    stage.succeed(&upgrade)?;
-    stage.check(
-        "the package is upgraded and held",
-        hosts.holds("w-1", &format!("dpkg -l kubelet | grep '^hi.*{NEW}'")),
-    );
-    let etcd = format!(
-        "grep $(kubeadm config images list --kubernetes-version v{NEW} | grep etcd) /etc/kubernetes/manifests/etcd.yaml"
-    );
-    stage.check(
-        "etcd has the image that the new kubeadm names",
-        hosts.holds("cp-2", &etcd),
-    );
-    stage.check(
-        "kubeadm's configuration keeps its settings",
-        foreign
-            .on_first_node("kubectl -n kube-system get cm kubeadm-config -o yaml")?
-            .contains("event-ttl"),
-    );
-    upgraded(stage, hosts, &file)
-}
-
-/// A script that makes the kubelet in this folder the only package of the host's only repository.
-fn package(folder: &str, version: &str) -> String {
-    format!(
-        "mkdir -p /srv/apt/tree/DEBIAN /srv/apt/tree/usr/local/bin; cd /srv/apt; cp {folder}/kubelet tree/usr/local/bin
-        printf 'Package: kubelet\\nVersion: {version}-1.1\\nArchitecture: amd64\\nMaintainer: none\\nDescription: kubelet\\n' | tee Packages >tree/DEBIAN/control
-        dpkg-deb -Znone --build tree kubelet.deb
-        printf 'Filename: ./kubelet.deb\\nSize: %s\\nSHA256: %s\\n' $(stat -c %s kubelet.deb) $(sha256sum kubelet.deb | cut -c-64) >>Packages
-        rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] copy:/srv/apt ./' >/etc/apt/sources.list"
-    )
 }
 
 /// Names another version and its bundle in the cluster file.
@@ -310,7 +203,8 @@ pub fn stops(stage: &mut Stage, command: &[&str], words: &[&str]) -> Result<()> 
     Ok(())
 }
 
-fn upgraded(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+/// Checks that these nodes, their pods and the add-ons run [`NEW`].
+pub(super) fn upgraded(stage: &mut Stage, hosts: &Bare, names: &[&str], file: &str) -> Result<()> {
     let ask = |what: &str| hosts.run("cp-1", &format!("{KUBECTL} {what}"));
     let nodes = ask("get nodes --no-headers")?;
     stage.check_eq(
@@ -319,7 +213,7 @@ fn upgraded(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
             .lines()
             .filter(|line| line.contains(" Ready ") && line.ends_with(NEW))
             .count(),
-        &NODES.len(),
+        &names.len(),
     );
     let images = ask("-n kube-system get pods -o jsonpath={.items[*].spec.containers[0].image}")?;
     let tags: BTreeSet<&str> = images
@@ -348,7 +242,7 @@ fn upgraded(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     );
     stage.check(
         "nothing of the previous version is held",
-        !NODES.iter().any(|node| hosts.holds(node, &left)),
+        !names.iter().any(|node| hosts.holds(node, &left)),
     );
     is_complete(stage, file)
 }

@@ -1,22 +1,17 @@
-//! Patch upgrades from apt repositories: of official components at a shared address under load ([`run`]), and with `source: packages`
+//! Patch upgrades from apt repositories: of official components with updates of containerd ([`run`]), and with `source: packages`
 //! ([`from_one_repository`]).
 
-use std::{fs, net::SocketAddr};
+use std::fs;
 
 use anyhow::Result;
 
 use super::{
-    minor::{KUBECTL, is_complete, name_version, stops},
-    patch::{NEW, check_version, stage_only},
+    minor::{is_complete, name_version, stops},
+    patch::{NEW, check_version},
 };
 use crate::{
     convert::conversion::pinned,
-    harness::{
-        bare::Bare,
-        load::{Load, NAMESPACE},
-        stage::Stage,
-    },
-    lifecycle::cluster::{GATEWAY, HOSTS, NAME, NETWORK, SHARED, cluster_file},
+    harness::{bare::Bare, stage::Stage},
     servers::{
         apt_repository::{KEY, Repositories},
         official_repository::{OfficialRepositories, Revision, check_runtime, rolls_back_runtime},
@@ -24,84 +19,68 @@ use crate::{
     },
 };
 
-/// Runs the case `upgrade-packages`.
+const NAME: &str = "live-upgrade-packages";
+const SUBNET: &str = "172.31.88.0/24";
+const GATEWAY: [u8; 4] = [172, 31, 88, 1];
+const NODE: &str = "cp-1";
+const WORKER: &str = "w-1";
+const BALANCER: &str = "lb-1";
+
+/// Runs the scenario `upgrade-packages`.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let hosts = Bare::make(stage, NAME, &format!("{NETWORK}0/24"), &HOSTS)?;
-    let names = HOSTS.map(|(host, _)| host);
+    let nodes = [NODE, WORKER];
+    let all = [(NODE, 11), (WORKER, 101), (BALANCER, 201)];
+    let hosts = Bare::make(stage, NAME, SUBNET, &all)?;
     let repositories = OfficialRepositories::make(stage, GATEWAY.into())?;
     let registry = Registry::start_with(stage, GATEWAY.into(), NEW)?;
-    for host in names {
-        hosts.run(host, &repositories.distribution)?;
+    for node in nodes {
+        hosts.run(node, &repositories.distribution)?;
     }
-    let file = &cluster_file(stage, &hosts, &repositories, &registry)?;
-    stage.without_backups(file)?;
-    pinned(stage, &hosts, file, &names)?;
-    stage.succeed(&["apply", "--yes", "-f", file])?;
-    let kubeconfig = stage.directory.join("kubeconfig");
-    let out = kubeconfig.display().to_string();
-    stage.succeed(&["kubeconfig", "-f", file, "--out", &out])?;
+    let mirror = registry.url();
+    let rest = format!(
+        "workers: {{ hosts: [{{ name: {WORKER}, address: {} }}] }}\n\
+         components: {{ source: official, {}, mirrors: {{ registry.k8s.io: '{mirror}', ghcr.io: '{mirror}' }} }}\n",
+        hosts.address(WORKER)?,
+        repositories.components
+    );
+    let file = &create(stage, &hosts, &all.map(|(host, _)| host), &rest)?;
 
-    let text = fs::read_to_string(file)?;
-    fs::write(file, text.replace(stage.kubernetes(), NEW))?;
+    name_version(stage, file, NEW)?;
     let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", file];
     stops(stage, &upgrade, &["refused[upgrade-blocked]", "kubeadm"])?;
 
     let version = repositories.add(stage, NEW)?;
     repositories.update_containerd(stage, Revision::Broken)?;
-    stage_only(stage, file, names.len())?;
-    let address = SocketAddr::new(SHARED.parse()?, 6443);
-    let load = Load::start_half(&kubeconfig, Some(address), NAMESPACE)?;
-    let mut parts = vec![("a broken containerd", load.now())];
-    rolls_back_runtime(stage, &hosts, names[0], &upgrade)?;
+    rolls_back_runtime(stage, &hosts, NODE, &upgrade)?;
     repositories.update_containerd(stage, Revision::Fixed)?;
-    hosts.run(names[2], "apt-mark hold containerd.io")?;
-    parts.push(("a fixed one", load.now()));
+    hosts.run(WORKER, "apt-mark hold containerd.io")?;
     stage.succeed(&upgrade)?;
-    load.finish(stage, &parts)?;
 
-    check_version(stage, &hosts, &names, names.len(), NEW)?;
+    check_version(stage, &hosts, &[NODE], nodes.len(), NEW)?;
     let query = "dpkg-query --show --showformat='${Version}'";
-    for host in &names[..2] {
-        check_runtime(stage, &hosts, host, query, NEW);
-    }
+    check_runtime(stage, &hosts, NODE, query, NEW);
     stage.check(
         "a containerd that its owner holds stays, and no other one is held",
-        hosts.holds(names[2], &format!("{query} containerd.io | grep -e -1$"))
-            && !hosts.holds(names[0], "apt-mark showhold | grep -e containerd -e cni"),
+        hosts.holds(WORKER, &format!("{query} containerd.io | grep -e -1$"))
+            && !hosts.holds(NODE, "apt-mark showhold | grep -e containerd -e cni"),
     );
-    has_packages(stage, &hosts, &names, &version)?;
+    has_packages(stage, &hosts, &nodes, &version)?;
     is_complete(stage, file)
 }
 
-/// Runs the case `upgrade-repository`.
+/// Runs the scenario `upgrade-repository`.
 pub fn from_one_repository(stage: &mut Stage) -> Result<()> {
-    let names = ["cp-1", "w-1"];
-    let subnet = format!("{NETWORK}0/24");
-    let all = [("cp-1", 11), ("w-1", 101), ("lb-1", 201)];
-    let hosts = Bare::make(stage, NAME, &subnet, &all)?;
+    let hosts = Bare::make(stage, NAME, SUBNET, &[(NODE, 11), (BALANCER, 201)])?;
     let place = stage.directory.join("repositories");
     let repositories = Repositories::make(stage, &place, GATEWAY.into())?;
-    for host in names {
-        hosts.run(host, &repositories.distribution())?;
-    }
-    let text = format!(
-        "apiVersion: quorate/v1\nname: {NAME}\nbackups: false\n\
-         endpoint: {{ host: {NETWORK}201, balancer: {{ hosts: [{{ name: lb-1, address: {NETWORK}201 }}] }} }}\n\
-         controlPlane: {{ hosts: [{{ name: cp-1, address: {NETWORK}11 }}] }}\n\
-         workers: {{ hosts: [{{ name: w-1, address: {NETWORK}101 }}] }}\n\
-         provider: {{ kind: ssh, user: root, identity: {} }}\n\
-         kubernetes: {}\n\
-         components:\n  source: packages\n  repository: {}\n  key: {KEY}\n  version: {}\n  path: {}\n",
-        hosts.identity("cp-1")?.display(),
-        stage.kubernetes(),
+    hosts.run(NODE, &repositories.distribution())?;
+    let components = format!(
+        "components:\n  source: packages\n  repository: {}\n  key: {KEY}\n  version: {}\n  path: {}\n",
         repositories.address(),
         repositories.version,
         stage.bundle.display()
     );
-    let file = &stage.directory.join("cluster.yaml").display().to_string();
-    fs::write(file, text)?;
-    pinned(stage, &hosts, file, &all.map(|(host, _)| host))?;
-    stage.succeed(&["apply", "--yes", "-f", file])?;
+    let file = &create(stage, &hosts, &[NODE, BALANCER], &components)?;
 
     name_version(stage, file, NEW)?;
     let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", file];
@@ -109,15 +88,28 @@ pub fn from_one_repository(stage: &mut Stage) -> Result<()> {
     let version = repositories.add(&stage.bundle.with_file_name(NEW), NEW)?;
     stage.succeed(&upgrade)?;
 
-    let ready = format!("{KUBECTL} get nodes | grep -c ' Ready .*v{NEW}$' | grep -x 2");
-    stage.check(
-        "both nodes accept pods, with the new kubelet",
-        hosts.holds("cp-1", &ready),
-    );
-    let served = format!("{KUBECTL} get --raw /version | grep v{NEW}");
-    stage.check("the API server is new", hosts.holds("cp-1", &served));
-    has_packages(stage, &hosts, &names, &version)?;
+    check_version(stage, &hosts, &[NODE], 1, NEW)?;
+    has_packages(stage, &hosts, &[NODE], &version)?;
     is_complete(stage, file)
+}
+
+/// Creates a cluster with one control-plane node on these hosts, and returns its file, which ends with `rest`.
+fn create(stage: &mut Stage, hosts: &Bare, names: &[&str], rest: &str) -> Result<String> {
+    let balancer = hosts.address(BALANCER)?;
+    let text = format!(
+        "apiVersion: quorate/v1\nname: {NAME}\nbackups: false\nkubernetes: {}\n\
+         endpoint: {{ host: {balancer}, balancer: {{ hosts: [{{ name: {BALANCER}, address: {balancer} }}] }} }}\n\
+         controlPlane: {{ hosts: [{{ name: {NODE}, address: {} }}] }}\n\
+         provider: {{ kind: ssh, user: root, identity: {} }}\n{rest}",
+        stage.kubernetes(),
+        hosts.address(NODE)?,
+        hosts.identity(NODE)?.display(),
+    );
+    let file = stage.directory.join("cluster.yaml").display().to_string();
+    fs::write(&file, text)?;
+    pinned(stage, hosts, &file, names)?;
+    stage.succeed(&["apply", "--yes", "-f", &file])?;
+    Ok(file)
 }
 
 fn has_packages(stage: &mut Stage, hosts: &Bare, names: &[&str], version: &str) -> Result<()> {

@@ -1,7 +1,7 @@
 //! A patch upgrade and a reboot of all nodes under load, without a failed request on an established connection. Start at [`run`]. The benchmark of
 //! upgrades shares [`Patch`].
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use anyhow::{Context, Result};
 
@@ -11,7 +11,7 @@ use crate::harness::{
     bare::Bare,
     kill::{Ended, Place, run_until},
     load::{Load, STREAMS},
-    stage::Stage,
+    stage::{Stage, said},
 };
 
 pub const NEW: &str = PATCH_PAIR[1];
@@ -26,22 +26,19 @@ const PHASES: [(&str, &str); 3] = [
     ("kubelets", "Upgrade the kubelet of"),
 ];
 
-/// Runs the case `upgrade-patch`.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let patch = Patch::staged(stage, "live-upgrade-patch", "172.31.104.0/24", 1, NEW)?;
     let load = Load::start(&patch.kubeconfig)?;
     let mut parts = vec![("backup", load.now())];
-    let mut stages = patch.upgrade(stage)?.stages;
+    let upgrade = patch.upgrade(stage)?;
     for (phase, title) in PHASES {
-        let first = stages.iter().find(|(one, _)| one.starts_with(title));
-        let (_, at_ms) = first.with_context(|| format!("no stage begins with `{title}`"))?;
-        parts.push((phase, load.at(*at_ms)));
+        parts.push((phase, load.at(upgrade.began(title)?)));
     }
     patch.check_version(stage, NEW)?;
 
     parts.push(("reboot", load.now()));
-    stage.succeed(&["reboot", "--all", "--yes", "-f", &patch.file])?;
-    stages.extend(Run::last(stage, &patch.file, "reboot")?.stages);
+    let stages = [upgrade.stages, reboot(stage, &patch)?.stages].concat();
     let summaries = load.finish_explained(stage, &parts, &stages)?;
     for ((part, _), [new, established @ ..]) in parts.iter().zip(summaries) {
         for (stream, summary) in STREAMS[1..].iter().zip(established) {
@@ -56,6 +53,29 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         }
     }
     patch.check_version(stage, NEW)
+}
+
+/// Reboots all nodes.
+fn reboot(stage: &mut Stage, patch: &Patch) -> Result<Run> {
+    let boots = || -> Result<Vec<String>> {
+        let read = |node| patch.hosts.run(node, "cat /proc/sys/kernel/random/boot_id");
+        ["cp-1", "cp-2", "cp-3", "w-1"]
+            .into_iter()
+            .map(read)
+            .collect()
+    };
+    let before = boots()?;
+    let all = stage.succeed(&["reboot", "--all", "--yes", "-f", &patch.file])?;
+    stage.check(
+        "the cluster is healthy afterwards",
+        said(&all).contains("live-upgrade-patch: healthy"),
+    );
+    let after = boots()?;
+    stage.check(
+        "every node has booted",
+        before.iter().zip(&after).all(|(old, new)| old != new),
+    );
+    Run::checked(stage, &patch.file, "reboot")
 }
 
 /// A cluster with three control-plane nodes, on whose nodes the new patch release is staged.
@@ -79,6 +99,16 @@ impl Patch {
         new: &str,
     ) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, 3, workers)?;
+        // `init` writes its default version, whichever the bundle has.
+        let version = format!("kubernetes: {}\n", stage.kubernetes());
+        let text = fs::read_to_string(&file)?;
+        let lines = text
+            .split_inclusive('\n')
+            .map(|line| match line.starts_with("kubernetes:") {
+                true => version.as_str(),
+                false => line,
+            });
+        fs::write(&file, lines.collect::<String>())?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
         let hosts = Bare::open(name)?;
         let old_programs = hosts.run("cp-1", "ls -d /var/lib/quorate/bundles/*/bin")?;
@@ -101,7 +131,7 @@ impl Patch {
     /// Completes the upgrade.
     pub fn upgrade(&self, stage: &mut Stage) -> Result<Run> {
         stage.succeed(&["upgrade", "--to", &self.new, "--yes", "-f", &self.file])?;
-        Run::last(stage, &self.file, "upgrade")
+        Run::checked(stage, &self.file, "upgrade")
     }
 
     /// See [`check_version`].
@@ -173,11 +203,33 @@ pub struct Run {
     pub idle_ms: u64,
     /// The part of that time between the last step for one node and the first for the next.
     pub idle_between_nodes_ms: u64,
+    /// What its steps reported while they ran.
+    progress: Vec<String>,
 }
 
 impl Run {
-    /// Reads the last run of a command, prints how long its stages took, and checks how it stopped the API servers.
-    fn last(stage: &mut Stage, file: &str, verb: &str) -> Result<Self> {
+    /// When the first stage began whose title starts with these words.
+    pub(super) fn began(&self, title: &str) -> Result<u64> {
+        let first = self.stages.iter().find(|(one, _)| one.starts_with(title));
+        let (_, at_ms) = first.with_context(|| format!("no stage begins with `{title}`"))?;
+        Ok(*at_ms)
+    }
+
+    /// Like [`Self::last`], and checks how the run stopped the three API servers.
+    fn checked(stage: &mut Stage, file: &str, verb: &str) -> Result<Self> {
+        let run = Self::last(stage, file, verb)?;
+        let mut lines: Vec<&str> = run.progress.iter().map(String::as_str).collect();
+        lines.retain(|line| line.contains("stopping the API server") || line.contains(" hold "));
+        stage.check_eq(
+            "each API server was stopped once, and all requests were held back",
+            &lines,
+            &vec!["stopping the API server"; 3],
+        );
+        Ok(run)
+    }
+
+    /// Reads the last run of a command, and prints how long its stages took.
+    pub(super) fn last(stage: &mut Stage, file: &str, verb: &str) -> Result<Self> {
         // Another run may follow it, which spreads cluster DNS.
         let runs = stage.json(&["journal", "list", "-o", "json", "-f", file])?;
         let runs = runs["items"].as_array().into_iter().flatten();
@@ -192,7 +244,6 @@ impl Run {
         // The stages for one node have the same title up to a colon.
         let mut visit = "";
         let mut idle_since: Option<(u64, &str)> = None;
-        let mut lines: Vec<&str> = Vec::new();
         for entry in journal["items"].as_array().context("it has entries")? {
             let (event, at) = (&entry["event"], entry["at"].as_u64().context("a time")?);
             let step = event["step"].to_string();
@@ -215,7 +266,9 @@ impl Run {
                 Some("stepStands") if running.remove(&step) && running.is_empty() => {
                     idle_since = Some((at, visit));
                 }
-                Some("stepProgress") => lines.extend(event["line"].as_str()),
+                Some("stepProgress") => run
+                    .progress
+                    .extend(event["line"].as_str().map(str::to_owned)),
                 _ => {}
             }
         }
@@ -226,12 +279,6 @@ impl Run {
             "no step ran for {} ms, {} ms of them between nodes",
             run.idle_ms, run.idle_between_nodes_ms
         ));
-        lines.retain(|line| line.contains("stopping the API server") || line.contains(" hold "));
-        stage.check_eq(
-            "each API server was stopped once, and all requests were held back",
-            &lines,
-            &vec!["stopping the API server"; 3],
-        );
         Ok(run)
     }
 }
