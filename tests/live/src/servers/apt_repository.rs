@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::file_server::FileServer;
+use super::{file_server::FileServer, official_repository::of_the_minor};
 use crate::harness::{
     pages,
     stage::{Stage, finish},
@@ -21,8 +21,7 @@ use crate::harness::{
 /// The public key that signs Kubernetes' repository, in the case's directory.
 pub const KEY: &str = "kubernetes.asc";
 
-/// URL path of the Kubernetes repository.
-const KUBERNETES: &str = "core:/stable:/v1.35/deb";
+/// URL path of the distribution's repository.
 const DISTRIBUTION: &str = "debian";
 
 /// The folder with the packages of a repository, next to its index.
@@ -83,6 +82,8 @@ pub struct Repositories {
     pub containerd: String,
     /// The ASCII-armored public key of the distribution's repository.
     distribution_key: String,
+    /// URL path of the Kubernetes repository.
+    path: String,
     owner: Key,
     place: PathBuf,
     server: FileServer,
@@ -92,33 +93,34 @@ impl Repositories {
     /// Builds both repositories from the bundle below `place`, and serves them at the given address of this machine.
     pub fn make(stage: &Stage, place: &Path, at: Ipv4Addr) -> Result<Self> {
         let kubernetes = stage.kubernetes().to_owned();
+        let path = format!("{}/deb", of_the_minor(stage)?);
         let makers = place.join("making");
         let owner = Key::make(&place.join("owner"), "Kubernetes of these tests")?;
         let other = Key::make(&place.join("other"), "Somebody else")?;
         let version = format!("{kubernetes}-1.1");
         let truth = place.join("truth");
-        let pool = truth.join(KUBERNETES).join(POOL);
+        let pool = truth.join(&path).join(POOL);
         for package in of_kubernetes(&stage.bundle, &version)? {
             package.build(&makers, &pool)?;
         }
         let cri_tools = cri_tools(stage, &place.join("crictl"))?;
         cri_tools.build(&makers, &pool)?;
-        publish(&truth.join(KUBERNETES), &owner, "now")?;
+        publish(&truth.join(&path), &owner, "now")?;
         let distribution = truth.join(DISTRIBUTION);
         let containerd = distributions(stage, &makers, &distribution.join(POOL))?;
         publish(&distribution, &other, "now")?;
 
         let forged = place.join("forged");
-        copy(&truth, &forged)?;
-        publish(&forged.join(KUBERNETES), &other, "now")?;
+        copy(&truth, &forged, &path)?;
+        publish(&forged.join(&path), &other, "now")?;
         let earlier = place.join("earlier");
         for name in ["kubeadm", "kubectl", "kubelet"] {
-            let empty = Package::named(name, "1.35.3-1.1");
-            empty.build(&makers, &earlier.join(KUBERNETES).join(POOL))?;
+            let empty = Package::named(name, &earlier_package(&kubernetes)?);
+            empty.build(&makers, &earlier.join(&path).join(POOL))?;
         }
         // apt does not replace an index with one that has an earlier date.
-        publish(&earlier.join(KUBERNETES), &owner, "1 day ago")?;
-        copy(&distribution, &earlier.join(DISTRIBUTION))?;
+        publish(&earlier.join(&path), &owner, "1 day ago")?;
+        copy(&distribution, &earlier.join(DISTRIBUTION), &path)?;
 
         fs::write(stage.directory.join(KEY), owner.public()?)?;
         Ok(Self {
@@ -126,6 +128,7 @@ impl Repositories {
             cri_tools: cri_tools.version,
             containerd,
             distribution_key: other.public()?,
+            path,
             owner,
             place: place.to_path_buf(),
             server: FileServer::start(place.join("truth"), at)?,
@@ -134,7 +137,7 @@ impl Repositories {
 
     /// Publishes the packages of a later patch release, and returns their version.
     pub fn add(&self, bundle: &Path, release: &str) -> Result<String> {
-        let folder = self.place.join("truth").join(KUBERNETES);
+        let folder = self.place.join("truth").join(&self.path);
         add_release(
             &folder,
             &self.owner,
@@ -146,7 +149,7 @@ impl Repositories {
 
     /// The address of Kubernetes' repository.
     pub fn address(&self) -> String {
-        format!("http://{}/{KUBERNETES}/", self.server.address)
+        format!("http://{}/{}/", self.server.address, self.path)
     }
 
     /// A shell script that configures the distribution's repository on a host, and removes all others.
@@ -164,6 +167,15 @@ impl Repositories {
             Told::Nothing => None,
         });
     }
+}
+
+/// The package version of the previous patch release, or of a release candidate if there is none.
+fn earlier_package(kubernetes: &str) -> Result<String> {
+    let (minor, patch) = kubernetes.rsplit_once('.').context("a version")?;
+    Ok(match patch.parse::<u32>()?.checked_sub(1) {
+        Some(patch) => format!("{minor}.{patch}-1.1"),
+        None => format!("{kubernetes}~rc.0-1.1"),
+    })
 }
 
 /// Publishes the packages of a bundle in the repository in `folder`, and returns their version.
@@ -554,12 +566,12 @@ fn release(
     Ok(())
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+fn copy(from: &Path, to: &Path, kubernetes: &str) -> Result<()> {
     fs::create_dir_all(to.parent().context("a folder lies in another")?)?;
     // Copies by hard links, since packages are large. Files that `publish` writes again become real copies.
     run(Command::new("cp").args(["-rl"]).args([from, to]))?;
     for entry in ["Packages", "Release", "InRelease"] {
-        for repository in [KUBERNETES, DISTRIBUTION] {
+        for repository in [kubernetes, DISTRIBUTION] {
             let file = to.join(repository).join(entry);
             if file.exists() {
                 let bytes = fs::read(&file)?;
