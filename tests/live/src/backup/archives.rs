@@ -1,27 +1,53 @@
-//! Checks of backups for the cases in [`crate::backup::restore`]: the timer, kills, full disks, stock tools, and secrets outside archives.
+//! Scenarios and checks of backups: the guide, the timer, kills, full disks, stock tools, and secrets outside archives.
 
 use std::{fs, io::Read as _, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result};
 use flate2::read::MultiGzDecoder;
 
+use super::{cluster::Cluster, copies};
 use crate::{
     create::bring_up::healthy,
     harness::{
         bare::Bare,
+        pages::{self, Reading},
         programs::shell,
         stage::{Stage, finish, said},
     },
 };
 
-/// The operator's key, relative to the directory of a case.
+/// The operator's key, relative to the directory of a chain.
 pub const IDENTITY: &str = "state/quorate/backup-identity.txt";
 
 /// The service that takes a scheduled backup.
 pub const SERVICE: &str = "quorate-backup.service";
 
+/// The commands of the guide to backups. Stock tools open a backup, and a node without `ctr` takes one.
+pub fn guide(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, directory) = (cluster.file.as_str(), stage.directory.clone());
+    // The guide sets the schedule again.
+    stage.succeed(&["backup", "schedule", "--off", "--yes", "-f", file])?;
+    let reading = Reading {
+        words: &[("cluster.yaml", file), ("FILE", &cluster.backup)],
+        directory: &directory,
+        after: &|_, _| Ok(()),
+    };
+    pages::run(stage, "backup-guide", &reading)?;
+    open_with_stock_tools(stage, &cluster.backup)?;
+    without_ctr(stage, &cluster.hosts, file)
+}
+
+/// Scheduled backups with their metrics, and with a closed port, full disks and kills.
+pub fn scheduled(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, hosts) = (cluster.file.as_str(), &cluster.hosts);
+    monitored(stage, file)?;
+    copies::in_turns(stage, hosts, &cluster.nodes)?;
+    full_disks(stage, hosts, file)?;
+    interrupted(stage, hosts, file)
+}
+
 /// The timer starts a backup by itself, and promtool accepts its metrics and the alert rules.
-pub fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
+fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
     const FOLDER: &str = "/var/lib/prometheus/node-exporter";
     let soon = format!("set -e; d=/run/systemd/system/quorate-backup.timer.d; mkdir -p {FOLDER} $d
          printf '[Timer]\\nOnCalendar=%s\\nRandomizedDelaySec=0\\nAccuracySec=1\\n' \"$(date -d +10sec '+%F %T')\" >$d/soon.conf
@@ -50,7 +76,7 @@ pub fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
 }
 
 /// A scheduled backup is stopped, and another one is killed. Neither leaves its snapshot, and only the second one is a failure.
-pub fn interrupted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+fn interrupted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     for (how, exit_code) in [("stop", 0), ("kill --signal KILL", 10)] {
         let script = format!(
             "cd /var/lib/quorate; systemctl start --no-block {SERVICE}
@@ -73,10 +99,12 @@ pub fn interrupted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     healthy(stage, file, Duration::from_secs(60))
 }
 
-/// Two nodes lose power. After its wait for a quorum, the third saves its data and records a failure.
-pub fn without_quorum(stage: &mut Stage, hosts: &Bare) -> Result<()> {
-    hosts.power_off("cp-2")?;
-    hosts.power_off("cp-3")?;
+/// Two nodes lose power, and stay off. After its wait for a quorum, the third saves its data and records a failure.
+pub fn without_quorum(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let hosts = &cluster.hosts;
+    for node in &cluster.nodes[1..] {
+        hosts.power_off(node)?;
+    }
     let newest = || hosts.run("cp-1", "ls -t /var/lib/quorate/backups/*.age | head -1");
     let before = newest()?;
     hosts.run("cp-1", &format!("systemctl start --no-block {SERVICE}"))?;
@@ -94,7 +122,7 @@ pub fn without_quorum(stage: &mut Stage, hosts: &Bare) -> Result<()> {
 }
 
 /// A backup that does not fit names the cause and leaves no file, on this machine and on a node with a schedule.
-pub fn full_disks(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+fn full_disks(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     const FOLDER: &str = "/var/lib/quorate/backups";
     const BACKUP: &str = "systemctl start quorate-backup.service";
     let script = format!(
@@ -132,7 +160,7 @@ pub fn full_disks(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
 }
 
 /// A node whose runtime is not containerd has no `ctr`, or one that does not know its images.
-pub fn without_ctr(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+fn without_ctr(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let ctr = hosts.run("cp-1", "command -v ctr")?;
     let ctr = ctr.trim();
     hosts.run("cp-1", &format!("mv {ctr} {ctr}.hidden; ! command -v ctr"))?;

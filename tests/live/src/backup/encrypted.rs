@@ -1,5 +1,5 @@
-//! The owner encrypts Secrets at rest, as Kubernetes' documentation describes. Then all control-plane nodes are lost, and one archive restores them.
-//! The archive also brings back the audit policy and the admission configuration. At last a new node replaces one of the nodes.
+//! Secrets that are encrypted at rest, as Kubernetes' documentation describes, and the API server's other files: checks that restored and new nodes
+//! have them. Start at [`encrypt`].
 
 use std::{fs, time::Duration};
 
@@ -7,8 +7,9 @@ use anyhow::Result;
 use quorate_testkit::conform::Happened;
 
 use super::{
-    archives,
-    restore::{NODES, destroy, populate, restored, write},
+    archives::no_secret_outside,
+    cluster::{Cluster, NAME},
+    restore::NODES,
 };
 use crate::{
     create::bring_up::healthy,
@@ -17,76 +18,55 @@ use crate::{
         judge::ETCDCTL,
         stage::{Stage, said},
     },
-    maintenance::settings::FILES,
-    membership::control_plane_nodes::ControlPlaneNodes,
     upgrade::minor::KUBECTL,
 };
-
-const NAME: &str = "live-encrypted";
 
 const FOLDER: &str = "/etc/kubernetes/enc";
 const CONFIGURATION: &str = "/etc/kubernetes/enc/enc.yaml";
 
-const SETTINGS: &str = "apiServer: { auditPolicy: audit.yaml, admissionConfig: admission.yaml }\n";
-
 const FLAG: &str = "encryption-provider-config";
 const WITHIN: Duration = Duration::from_secs(180);
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    for (name, text) in FILES {
-        fs::write(stage.directory.join(name), text)?;
-    }
-    let cluster = ControlPlaneNodes::begin_with(stage, NAME, "172.31.122.0/24", SETTINGS)?;
-    let (file, hosts) = (cluster.file(), cluster.hosts());
-    let key = encrypt(stage, hosts)?;
-    healthy(stage, file, WITHIN)?;
-    stage.tell(NAME, Happened::ByHand);
-    let token = populate(stage)?;
-    let output = stage.succeed(&["backup", "create", "-f", file])?;
-    stage.check(
-        "the backup decrypts a Secret",
-        said(&output).contains("decrypt"),
-    );
-    let backup = String::from_utf8(output.stdout)?.trim().to_owned();
-    settings_are_saved(stage, &backup)?;
-    // From here on only the archive has the settings.
-    fs::write(file, fs::read_to_string(file)?.replace(SETTINGS, ""))?;
-
-    let newer = write(stage, "newer")?;
-    destroy(stage, file, &NODES)?;
-    stage.succeed(&["restore", &backup, "--yes", "-f", file])?;
-    restored(stage, &token, newer, 2)?;
-    let stored = format!("{ETCDCTL} get /registry/secrets/default/saved | grep -a k8s:enc:aescbc");
-    stage.check(
-        "the Secret is encrypted in etcd",
-        hosts.holds("cp-1", &stored),
-    );
-    decrypt(stage, hosts, &NODES);
-    settings_are_in_effect(stage, hosts);
-    cluster.judge(stage, &NODES)?;
-
+/// Replaces a node with a new one, which is refused until it has the keys.
+pub fn replace_a_node(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     // The model knows neither a restored cluster nor the copied file.
     stage.tell(NAME, Happened::ByHand);
-    let nodes = ["cp-1", "cp-2", "cp-4"];
-    cluster.want(stage, &nodes)?;
-    let replace = ["replace", "cp-3", "--with", "cp-4", "--yes", "-f", file];
+    let (old, new) = cluster.substitute_last(stage)?;
+    let Cluster {
+        file,
+        hosts,
+        nodes,
+        key,
+        ..
+    } = &*cluster;
+    let replace = ["replace", old, "--with", new, "--yes", "-f", file];
     let refused = said(&stage.quorate(&replace)?);
     let is_named = refused.contains(&format!("file {CONFIGURATION}: missing"));
     stage.check("a new node without the keys is refused", is_named);
     if !is_named {
         stage.say(&refused);
     }
-    let text = hosts.run("cp-1", &format!("cat {CONFIGURATION}"))?;
+    let text = hosts.run(nodes[0], &format!("cat {CONFIGURATION}"))?;
     let copy = format!("umask 077; mkdir -p {FOLDER}; printf %s '{text}' >{CONFIGURATION}");
-    hosts.run("cp-4", &copy)?;
+    hosts.run(new, &copy)?;
     stage.tell(NAME, Happened::ByHand);
     stage.succeed(&replace)?;
-    decrypt(stage, hosts, &nodes);
-    archives::no_secret_outside(stage, hosts, &nodes, &key)
+    all_decrypt(stage, hosts, nodes);
+    no_secret_outside(stage, hosts, nodes, key)
 }
 
-fn settings_are_saved(stage: &mut Stage, backup: &str) -> Result<()> {
+/// etcd has the Secret in encrypted form, and each API server reads it.
+pub fn is_in_effect(stage: &mut Stage, hosts: &Bare) {
+    let stored = format!("{ETCDCTL} get /registry/secrets/default/saved | grep -a k8s:enc:aescbc");
+    stage.check(
+        "the Secret is encrypted in etcd",
+        hosts.holds("cp-1", &stored),
+    );
+    all_decrypt(stage, hosts, &NODES);
+}
+
+/// The archive has the audit policy and the admission configuration.
+pub fn settings_are_saved(stage: &mut Stage, backup: &str) -> Result<()> {
     stage.succeed(&["backup", "unpack", backup, "unpacked"])?;
     let unpacked = stage.directory.join("unpacked");
     let folders = fs::read_dir(unpacked.join("files/etc/kubernetes/settings"));
@@ -105,7 +85,7 @@ fn settings_are_saved(stage: &mut Stage, backup: &str) -> Result<()> {
 }
 
 /// The API server of each node refuses a privileged pod, and logs that request.
-fn settings_are_in_effect(stage: &mut Stage, hosts: &Bare) {
+pub fn settings_are_in_effect(stage: &mut Stage, hosts: &Bare) {
     let privileged = format!(
         "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes run audited-pod --image=none --privileged --dry-run=server 2>&1 || true"
     );
@@ -123,7 +103,8 @@ fn settings_are_in_effect(stage: &mut Stage, hosts: &Bare) {
     }
 }
 
-fn decrypt(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
+/// The API server of each of these nodes reads the Secret.
+pub fn all_decrypt(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
     let read = format!(
         "{KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes get secret saved"
     );
@@ -134,7 +115,7 @@ fn decrypt(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
 }
 
 /// Gives all API servers a key, and returns it.
-fn encrypt(stage: &mut Stage, hosts: &Bare) -> Result<String> {
+pub fn encrypt(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<String> {
     let key = hosts.run("cp-1", "head -c 32 /dev/urandom | base64")?;
     let key = key.trim();
     for node in NODES {
@@ -154,5 +135,6 @@ fn encrypt(stage: &mut Stage, hosts: &Bare) -> Result<String> {
     stage.wait("all API servers encrypt Secrets", WITHIN, |_| {
         NODES.iter().all(|node| hosts.holds(node, &runs))
     });
+    healthy(stage, file, WITHIN)?;
     Ok(key.to_owned())
 }

@@ -31,7 +31,6 @@ const REVISION: &str = "jsonpath={.metadata.resourceVersion}";
 const WRITES: usize = 5;
 const WITHIN: Duration = Duration::from_secs(120);
 
-/// Runs this case.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let file = stage.local_cluster(NAME, "172.31.131.0/24", 5, 0)?;
     stage.succeed(&["apply", "--yes", "-f", &file])?;

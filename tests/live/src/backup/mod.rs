@@ -1,59 +1,69 @@
 //! Backups, restores and recoveries.
 
 pub mod archives;
+mod cluster;
 pub mod continuity;
 pub mod copies;
-pub mod encrypted;
-pub mod five;
-pub mod offsite;
+mod disaster;
+mod encrypted;
+mod etcd;
+mod five;
+mod killed;
+mod offsite;
 pub mod restore;
 
+use self::cluster::Cluster;
 use crate::catalogue::{Chain, DEFAULT, Need, Scenario, Tier};
 
 pub const CHAINS: &[Chain] = &[
     Chain {
-        name: "offsite",
+        name: "backups",
         tier: Tier::Full,
         kubernetes: DEFAULT,
         needs: &[Need::S3],
-        scenarios: &[Scenario {
-            name: "offsite",
-            about: "a new cluster uploads scheduled backups with a write-only key, and is restored from the bucket; backups that are killed or lack a quorum; S3 is a stand-in",
-            run: offsite::run,
-        }],
-    },
-    Chain {
-        name: "disaster",
-        tier: Tier::Full,
-        kubernetes: DEFAULT,
-        needs: &[],
-        scenarios: &[Scenario {
-            name: "disaster",
-            about: "the guide to backups, and full disks; a restore and a recovery are killed in each phase and continued; all nodes are lost and restored",
-            run: restore::disaster,
-        }],
-    },
-    Chain {
-        name: "restore-encrypted",
-        tier: Tier::Full,
-        kubernetes: DEFAULT,
-        needs: &[],
-        scenarios: &[Scenario {
-            name: "restore-encrypted",
-            about: "with encryption at rest, audit and admission, all control-plane nodes are lost and restored from one archive, then one is replaced",
-            run: encrypted::run,
-        }],
-    },
-    Chain {
-        name: "restore-killed",
-        tier: Tier::Full,
-        kubernetes: DEFAULT,
-        needs: &[],
-        scenarios: &[Scenario {
-            name: "restore-killed",
-            about: "a restore and a recovery on new hosts are killed at every step and continued",
-            run: restore::killed,
-        }],
+        // `disaster` is the first one that changes the names of nodes, and the last one leaves no quorum.
+        scenarios: &[
+            Scenario {
+                name: "backup-guide",
+                about: "the guide to backups; stock tools open a backup, and a node without `ctr` takes one",
+                run: |stage| stage.shared(Cluster::create, archives::guide),
+            },
+            Scenario {
+                name: "backup-schedule",
+                about: "scheduled backups write metrics, take turns without copies, and fail cleanly on a full disk or a kill",
+                run: |stage| stage.shared(Cluster::create, archives::scheduled),
+            },
+            Scenario {
+                name: "offsite",
+                about: "nodes upload scheduled backups with a write-only key, and the cluster is restored from the bucket; S3 is a stand-in",
+                run: |stage| stage.shared(Cluster::create, offsite::run),
+            },
+            Scenario {
+                name: "etcd-commands",
+                about: "`quorate etcd` shows the members, takes a snapshot and compacts the history",
+                run: |stage| stage.shared(Cluster::create, etcd::run),
+            },
+            Scenario {
+                name: "restore-killed",
+                about: "a restore is killed in each phase and continued, and a node loses power meanwhile",
+                run: |stage| stage.shared(Cluster::create, killed::restore),
+            },
+            Scenario {
+                name: "disaster",
+                about: "all nodes are lost, and one archive restores them with encryption at rest, audit and admission; then one is replaced",
+                run: |stage| stage.shared(Cluster::create, disaster::run),
+            },
+            Scenario {
+                name: "recover-killed",
+                about: "a recovery on a reinstalled and a new host is killed in each phase and continued",
+                run: |stage| stage.shared(Cluster::create, killed::recover),
+            },
+            Scenario {
+                name: "backup-without-quorum",
+                about: "a node without a quorum saves its data, and reports a failure",
+                run: |stage| stage.shared(Cluster::create, archives::without_quorum),
+            },
+        ],
     },
     Chain {
         name: "recover-five",

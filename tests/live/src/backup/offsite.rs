@@ -1,5 +1,5 @@
-//! A new cluster takes backups by itself, its nodes upload them with a key that can only write, and one of those restores it. moto stands in for S3,
-//! and checks the nodes' signatures and permissions.
+//! The nodes upload their scheduled backups with a key that can only write, and one of those restores the cluster. moto stands in for S3, and
+//! checks the nodes' signatures and permissions.
 
 use std::{
     ffi::OsStr,
@@ -13,22 +13,16 @@ use quorate_testkit::conform::Happened;
 use serde_json::Value;
 
 use super::{
-    archives::{self, SERVICE},
+    archives::SERVICE,
+    cluster::{BRIDGE, Cluster, NAME, stored_on},
     copies,
-    restore::{NODES, populate, restored, write},
+    restore::{NODES, restored, write},
 };
-use crate::{
-    create::bring_up::nothing_to_do,
-    harness::{
-        bare::Bare,
-        judge::{Api, ETCDCTL},
-        pages::{self, Reading},
-        stage::{Stage, said},
-    },
+use crate::harness::{
+    bare::Bare,
+    pages::{self, Reading},
+    stage::{Stage, said},
 };
-
-/// This machine's address on the bridge of the hosts.
-const BRIDGE: &str = "172.31.78.1";
 
 /// The place in the guide.
 const PLACE: &str = "s3://backups/prod";
@@ -106,31 +100,13 @@ impl Drop for Moto {
     }
 }
 
-/// Runs this case.
-pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = &stage.local_cluster("live-offsite", "172.31.78.0/24", 3, 1)?;
-    let base = fs::read_to_string(file)?.replace("backups: false\n", "");
-    fs::write(file, &base)?;
-    let applied = said(&stage.succeed(&["apply", "--yes", "-f", file])?);
-    stage.check(
-        "`apply` names the new key",
-        applied.contains("backup-identity.txt"),
-    );
-    let mut places = stored_on(stage, &["-f", file])?;
-    // The timers are real, so a node may have taken a second one.
-    places.dedup();
-    stage.check_eq(
-        "each node has a backup",
-        &places,
-        &NODES.map(String::from).into(),
-    );
-    nothing_to_do(stage, file)?;
-    Api::of(stage, file, None)?;
-    let token = populate(stage)?;
-
+/// Adds a bucket to the schedule, and removes it at the end.
+pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let (file, hosts) = (cluster.file.as_str(), &cluster.hosts);
+    let base = fs::read_to_string(file)?;
     let (mut moto, found) = Moto::start()?;
     let text = |key: &str| found[key].as_str().context("moto prints it");
-    let (url, hosts) = (text("url")?, Bare::open("live-offsite")?);
+    let url = text("url")?;
     for node in NODES {
         let keys = text("node")?;
         hosts.run(
@@ -170,16 +146,16 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     upload_to(PLACE)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
     // The model does not know of the failed upload that follows.
-    stage.tell("live-offsite", Happened::ByHand);
-    copies::uploaded(stage, &hosts, file, &NODES)?;
+    stage.tell(NAME, Happened::ByHand);
+    copies::uploaded(stage, hosts, file, &NODES)?;
     moto.stop_checking()?;
-    let places = stored_on(stage, &["--local", "--s3", PLACE, "-f", file])?;
+    let places = in_the_bucket(stage, file)?;
     stage.check(
         &format!("each node has uploaded a backup: {places:?}"),
         places.len() >= NODES.len() && places.iter().all(|place| place == "s3://backups"),
     );
 
-    stalled(stage, &hosts, &moto, file)?;
+    stalled(stage, hosts, &moto, file)?;
 
     let fetched = stage.succeed(&[
         "backup", "fetch", "--s3", PLACE, "--dir", "fetched", "-f", file,
@@ -203,27 +179,33 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let left = left.filter(|entry| entry.file_name().to_string_lossy().starts_with("private-"));
     stage.check_eq("the test restore leaves no plaintext", &left.count(), &0);
     stage.succeed(&["backup", "prune", "--keep", "2", "--s3", PLACE, "-f", file])?;
-    let places = stored_on(
-        stage,
-        &["--local", "--dir", "none", "--s3", PLACE, "-f", file],
-    )?;
+    let places = in_the_bucket(stage, file)?;
     stage.check_eq("pruning keeps two", &places.len(), &2);
 
     let newer = write(stage, "newer")?;
     stage.succeed(&["restore", &backup, "--yes", "-f", file])?;
-    restored(stage, &token, newer, 2)?;
-    etcd_commands(stage, &hosts, file)?;
-    archives::interrupted(stage, &hosts, file)?;
-    archives::without_quorum(stage, &hosts)
+    // The model does not know a restored cluster.
+    stage.tell(NAME, Happened::ByHand);
+    restored(stage, &cluster.token, newer, 2)?;
+
+    // The hosts of later scenarios have no credentials, and moto ends here.
+    fs::write(file, &base)?;
+    stage.succeed(&["backup", "schedule", "--no-s3", "--yes", "-f", file])?;
+    Ok(())
+}
+
+/// The places of the backups in the bucket. The folder `none` does not exist, so those on this machine are left out.
+fn in_the_bucket(stage: &mut Stage, file: &str) -> Result<Vec<String>> {
+    stored_on(
+        stage,
+        &["--local", "--dir", "none", "--s3", PLACE, "-f", file],
+    )
 }
 
 /// The storage does not respond. One upload is killed meanwhile, and the next one waits until the storage is back.
 fn stalled(stage: &mut Stage, hosts: &Bare, moto: &Moto, file: &str) -> Result<()> {
     const STALL_S: u32 = 20;
-    let uploads = |stage: &mut Stage| {
-        let options = ["--local", "--dir", "none", "--s3", PLACE, "-f", file];
-        stored_on(stage, &options).map(|places| places.len())
-    };
+    let uploads = |stage: &mut Stage| in_the_bucket(stage, file).map(|places| places.len());
     let start = format!(
         "systemctl start --no-block {SERVICE}
          timeout 120 sh -c 'until ss -Htnp state established dst {BRIDGE} | grep -q quorate; do sleep 0.1; done'"
@@ -255,40 +237,4 @@ fn stalled(stage: &mut Stage, hosts: &Bare, moto: &Moto, file: &str) -> Result<(
         stage.check_eq(what, &(seen.0.trim(), seen.1), &(ends, before + more));
     }
     Ok(())
-}
-
-/// `quorate etcd`, except for `defrag` under load.
-fn etcd_commands(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    let etcd = stage.json(&["etcd", "status", "-o", "json", "-f", file])?;
-    let members = etcd["members"].as_array().into_iter().flatten();
-    let healthy = members.filter(|member| member["healthy"] == true).count();
-    stage.check_eq("`etcd status` shows healthy members", &healthy, &3);
-    stage.succeed(&["etcd", "alarms", "-f", file])?;
-
-    let revision = write(stage, "before-compacting")?;
-    let saved = stage.json(&["etcd", "snapshot", "-o", "json", "-f", file])?;
-    stage.check(
-        "`etcd snapshot` has the last write",
-        saved["backup"]["revision"].as_u64() >= Some(revision),
-    );
-    let read = format!("{ETCDCTL} get any --rev {} 2>&1 || true", revision - 1);
-    let is_compacted = || anyhow::Ok(hosts.run("cp-1", &read)?.contains("has been compacted"));
-    let before = is_compacted()?;
-    stage.succeed(&["etcd", "compact", "--yes", "-f", file])?;
-    stage.check_eq(
-        "`etcd compact` discards the history",
-        &(before, is_compacted()?),
-        &(false, true),
-    );
-    Ok(())
-}
-
-/// The places of the backups that `quorate backup list` shows, sorted.
-fn stored_on(stage: &mut Stage, options: &[&str]) -> Result<Vec<String>> {
-    let list = stage.json(&[&["backup", "list", "-o", "json"], options].concat())?;
-    let items = list["items"].as_array().into_iter().flatten();
-    let place = |item: &Value| item["storedOn"].as_str().unwrap_or("here").to_owned();
-    let mut places: Vec<String> = items.map(place).collect();
-    places.sort();
-    Ok(places)
 }
