@@ -30,6 +30,7 @@ pub enum Need {
     Ansible,
     Packaging,
     Terraform,
+    Cilium,
     S3,
     LastRelease,
 }

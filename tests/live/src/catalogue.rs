@@ -57,6 +57,8 @@ pub enum Need {
     Packaging,
     /// Terraform, its AWS provider and moto.
     Terraform,
+    /// Cilium's images, which take longer to build than their chains to run.
+    Cilium,
     /// moto, as a stand-in for S3.
     S3,
     /// The binary of the last release.

@@ -22,10 +22,13 @@ use std::{path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, bail};
 
+use self::{harness::stage::Stage, systems::cilium_build::Cilium};
+
 const USAGE: &str = "\
 usage: quorate-live list
        quorate-live run SCENARIO...
-       quorate-live bundle VERSION PROGRAMS OUT CACHE";
+       quorate-live bundle VERSION PROGRAMS OUT CACHE
+       quorate-live cilium";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -64,6 +67,11 @@ fn run(arguments: &[&str]) -> Result<bool> {
                 Path::new(out),
                 Path::new(cache),
             )?;
+            Ok(true)
+        }
+        ["cilium"] => {
+            let directory = tempfile::tempdir()?;
+            Cilium::build(&Stage::open(directory.path())?)?;
             Ok(true)
         }
         _ => bail!("{USAGE}"),

@@ -77,7 +77,7 @@ impl Test<'_> {
                 Need::LastRelease if std::env::var_os(EARLIER_BINARY).is_none() => {
                     variables.push((EARLIER_BINARY, build::last_release(&mut self.progress)?));
                 }
-                Need::LastRelease | Need::Packaging => {}
+                Need::LastRelease | Need::Packaging | Need::Cilium => {}
             }
         }
         let release = match self.release.take() {
@@ -88,6 +88,11 @@ impl Test<'_> {
         let bundles = chain.kubernetes.iter().map(|version| self.bundle(version));
         let first = bundles.collect::<Result<Vec<_>>>()?.into_iter().next();
         variables.extend(first.map(|bundle| ("QUORATE_BUNDLE", bundle)));
+        if chain.needs.contains(&Need::Cilium) {
+            let mut build = Command::new(&self.program);
+            build.arg("cilium").envs(variables.iter().cloned());
+            self.progress.build("Build Cilium", &mut build)?;
+        }
         Ok(Ok(variables))
     }
 

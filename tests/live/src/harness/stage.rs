@@ -29,7 +29,7 @@ pub struct Stage {
     manifest: Value,
     /// The chain's own directory, with cluster files and XDG directories.
     pub directory: PathBuf,
-    /// The system of the bare hosts that the case creates.
+    /// The system of the bare hosts that the scenario creates.
     pub system: System,
     pub(super) passed: usize,
     pub(super) failed: usize,
@@ -42,7 +42,7 @@ pub struct Stage {
     variables: Vec<(String, OsString)>,
     /// The number of console blocks from documentation pages that were run.
     pub(super) blocks_read: usize,
-    /// Changes that the case made to machines itself, by cluster. No journal contains them.
+    /// Changes that the scenario made to machines itself, by cluster. No journal contains them.
     pub(super) happened: BTreeMap<String, Vec<Dated>>,
     /// See [`Self::shared`].
     pub(super) shared: Option<Box<dyn Any>>,
@@ -54,7 +54,7 @@ pub struct Stage {
 
 impl Stage {
     /// Prepares an empty directory for a chain, with the program and the bundle that xtask names.
-    pub(super) fn open(directory: &Path) -> Result<Self> {
+    pub fn open(directory: &Path) -> Result<Self> {
         let path = |variable: &str| -> Result<PathBuf> {
             let value = std::env::var_os(variable)
                 .with_context(|| format!("{variable} is not set: run `cargo xtask test`"))?;
@@ -120,7 +120,7 @@ impl Stage {
         self.manifest["kubernetes"].as_str().unwrap_or_default()
     }
 
-    /// Calls `work` as if this case had the bundle of another version.
+    /// Calls `work` as if this scenario had the bundle of another version.
     pub fn with_bundle<T>(
         &mut self,
         version: &str,
@@ -144,7 +144,7 @@ impl Stage {
             .with_context(|| format!("the bundle has no image of {role}"))
     }
 
-    /// Prints a message with the time since the start of the case.
+    /// Prints a message with the time since the start of the chain.
     pub fn say(&self, what: &str) {
         // Standard error may be closed. The hosts have to be removed nevertheless.
         let _ = writeln!(
@@ -174,7 +174,7 @@ impl Stage {
         }
     }
 
-    /// Changes a cluster file to use the given subnet, so that cases do not share one.
+    /// Changes a cluster file to use the given subnet, so that scenarios do not share one.
     pub fn settle_in(&self, subnet: &str, file: &str) -> Result<()> {
         let file = self.directory.join(file);
         let text = fs::read_to_string(&file)?;
@@ -191,7 +191,7 @@ impl Stage {
         Ok(fs::write(file, moved)?)
     }
 
-    /// Records what the case has just done to machines, for the check of the journals.
+    /// Records what the scenario has just done to machines, for the check of the journals.
     pub fn tell(&mut self, cluster: &str, what: Happened) {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let at_ms = since.map_or(0, |since| since.as_millis() as u64);
@@ -216,6 +216,7 @@ impl Stage {
     ) -> Result<String> {
         let file = self.cluster(&format!("{name}.yaml")).display().to_string();
         let bundle = self.bundle.display().to_string();
+        let kubernetes = self.kubernetes().to_owned();
         let (control_plane_nodes, workers) = (control_plane_nodes.to_string(), workers.to_string());
         self.succeed(&[
             "init",
@@ -226,6 +227,8 @@ impl Stage {
             &control_plane_nodes,
             "--workers",
             &workers,
+            "--kubernetes",
+            &kubernetes,
             "--bundle",
             &bundle,
             &file,
@@ -244,7 +247,7 @@ impl Stage {
         Ok(fs::write(file, text)?)
     }
 
-    /// Replaces the backup schedule in a cluster file with `false`. Every new node would take a backup, which few cases are about.
+    /// Replaces the backup schedule in a cluster file with `false`. Every new node would take a backup, which few scenarios are about.
     pub fn without_backups(&self, file: &str) -> Result<()> {
         let file = self.directory.join(file);
         let text = fs::read_to_string(&file)?;
@@ -271,7 +274,7 @@ impl Stage {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Sets the working directory and environment of this case for a program.
+    /// Sets the working directory and environment of this scenario for a program.
     pub fn surroundings(&self, command: &mut Command) {
         command
             .current_dir(&self.directory)
@@ -283,7 +286,7 @@ impl Stage {
             .stdin(Stdio::null());
     }
 
-    /// A `quorate` command with the directories of this case.
+    /// A `quorate` command with the directories of this scenario.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.quorate);
         self.surroundings(command.args(arguments));

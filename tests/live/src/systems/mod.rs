@@ -4,7 +4,7 @@
 //! scenarios share no cluster.
 
 mod cilium;
-mod cilium_build;
+pub mod cilium_build;
 mod dnf;
 mod flannel;
 mod hosts;
@@ -41,7 +41,7 @@ pub const CHAINS: &[Chain] = &[
         name: "like-ubuntu",
         tier: Tier::Full,
         kubernetes: &["1.36.8"],
-        needs: &[],
+        needs: &[Need::Cilium],
         scenarios: &[Scenario {
             name: "like-ubuntu",
             about: "like Ubuntu 24.04, Cilium in place of kube-proxy: a new cluster, a power loss and a replacement; a removed worker keeps nothing of Cilium",
@@ -52,7 +52,7 @@ pub const CHAINS: &[Chain] = &[
         name: "convert-debian-13",
         tier: Tier::Full,
         kubernetes: DEFAULT,
-        needs: &[],
+        needs: &[Need::Cilium],
         scenarios: &[Scenario {
             name: "convert-debian-13",
             about: "Debian 13, Cilium in place of kube-proxy: a conversion with sudo once Cilium uses the endpoint, a replacement and a power loss",
@@ -63,7 +63,7 @@ pub const CHAINS: &[Chain] = &[
         name: "convert-like-rocky",
         tier: Tier::Full,
         kubernetes: OLDEST,
-        needs: &[],
+        needs: &[Need::Cilium],
         scenarios: &[Scenario {
             name: "convert-like-rocky",
             about: "like Rocky Linux 9, Cilium beside kube-proxy: a conversion with sudo, a replacement and a power loss",
