@@ -1,4 +1,4 @@
-//! As much of S3 as the client uses, in this process, with faults. The live case `offsite` runs the same client against moto.
+//! As much of S3 as the client uses, in this process, with faults. The live scenario `offsite` runs the same client against moto.
 
 use std::{
     collections::BTreeMap,

@@ -44,7 +44,7 @@ struct Round {
     busy: f64,
 }
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let rounds = super::rounds(ROUNDS)?;
     let mut all = Vec::new();

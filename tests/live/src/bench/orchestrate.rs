@@ -58,7 +58,7 @@ struct Took {
     cpu_s: f64,
 }
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let rounds = super::rounds(ROUNDS)?;
     let mut brought_up = Vec::new();

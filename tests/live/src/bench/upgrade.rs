@@ -28,7 +28,7 @@ const TOTAL_TARGET_S: f64 = 260.0;
 
 const IDLE_TARGET_S: f64 = 0.5;
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let patch = Patch::staged(stage, NAME, "172.31.105.0/24", 0, NEW)?;
     let old = stage.kubernetes().to_owned();

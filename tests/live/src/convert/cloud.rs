@@ -3,7 +3,7 @@
 //!
 //! `quorate adopt` reports what prevents the conversion, and each problem is fixed as the report says. One new node pulls its images, the other has
 //! no registry. etcd has much data, and the link to the new nodes is slow. The run is interrupted, and continued after its tokens have expired. At
-//! the end the case checks cluster DNS, swap and the load balancer's health check.
+//! the end the scenario checks cluster DNS, swap and the load balancer's health check.
 
 use std::{
     collections::BTreeMap,
@@ -102,7 +102,7 @@ fn shape() -> Shape {
     }
 }
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let foreign = Foreign::make(stage, NAME, SUBNET, &shape())?;
     let hosts = &foreign.hosts;

@@ -1,4 +1,4 @@
-//! Shared by the cases that convert clusters: the cluster file, the state before the conversion, and checks of a refused conversion. Start at
+//! Shared by the scenarios that convert clusters: the cluster file, the state before the conversion, and checks of a refused conversion. Start at
 //! [`cluster_file`].
 
 use std::{

@@ -96,7 +96,7 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     Ok((foreign, file))
 }
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let (foreign, file) = adopted(stage)?;
     let hosts = &foreign.hosts;

@@ -118,7 +118,7 @@ spec:
   volumes: [{ name: old, secret: { secretName: legacy-kubeconfig } }]
 ";
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let shape = Shape {
         cluster: format!("controlPlaneEndpoint: {ADDRESS}:6443\n{API_SERVER}"),

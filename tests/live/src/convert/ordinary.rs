@@ -102,7 +102,7 @@ fn shape() -> Shape {
     }
 }
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let foreign = Foreign::make(stage, NAME, SUBNET, &shape())?;
     let hosts = &foreign.hosts;

@@ -33,7 +33,7 @@ const SHARED: &str = "172.31.79.9";
 /// A blank host that replaces a control-plane node at the end.
 const SPARE: &str = "lb-1";
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let foreign = Foreign::make(stage, NAME, SUBNET, &Shape::default())?;
     let hosts = &foreign.hosts;

@@ -38,7 +38,7 @@ use crate::{
     servers::nlb::{Account, Nlb, balancer_of_its_owner},
 };
 
-const CASE: &str = "convert-terraform";
+const SCENARIO: &str = "convert-terraform";
 
 /// The name of the local hosts. The cluster has the name from the guide.
 const NAME: &str = "live-terraform";
@@ -77,7 +77,7 @@ struct Adopted {
     aws: u16,
 }
 
-/// The parts that this case needs of the Terraform output that Quorate reads.
+/// The parts that this scenario needs of the Terraform output that Quorate reads.
 #[derive(Deserialize)]
 struct Told {
     endpoint: Endpoint,
@@ -121,7 +121,7 @@ struct Is {
     changes: BTreeMap<String, Vec<String>>,
 }
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let mut repository = Repository::begin(SUBNET)?;
     let was: Was = repository.step(stage, "the repository as it was is applied")?;
@@ -302,7 +302,7 @@ fn the_guides_way(
         directory: &adopted.directory,
         after: &after,
     };
-    pages::run(stage, CASE, &reading)?;
+    pages::run(stage, SCENARIO, &reading)?;
     at_new.take().context("the page pauses at the certificate")
 }
 

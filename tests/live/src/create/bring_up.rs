@@ -1,4 +1,4 @@
-//! The main use case: `quorate apply` bootstraps three control-plane nodes together, and starts them again after all hosts were off. kubectl and
+//! The main use scenario: `quorate apply` bootstraps three control-plane nodes together, and starts them again after all hosts were off. kubectl and
 //! etcdctl check the result.
 
 use std::{fs, io::Read as _, os::unix::fs::PermissionsExt, time::Duration};

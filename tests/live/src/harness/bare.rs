@@ -19,7 +19,7 @@ pub struct Bare {
 }
 
 impl Bare {
-    /// Creates hosts with these names and last octets of their addresses, and waits until they respond. They are destroyed at the end of the case.
+    /// Creates hosts with these names and last octets of their addresses, and waits until they respond. They are destroyed at the end of the chain.
     pub fn make(stage: &mut Stage, name: &str, subnet: &str, hosts: &[(&str, u8)]) -> Result<Self> {
         stage.bare(name);
         let runtime = runtime()?;

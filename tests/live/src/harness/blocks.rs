@@ -1,10 +1,10 @@
-//! Parses the console blocks of documentation pages: commands and their output. The live cases and a test of the command line run them, so that pages
+//! Parses the console blocks of documentation pages: commands and their output. The live scenarios and a test of the command line run them, so that pages
 //! only show commands that work.
 //!
 //! The word after `console` in a fence names what runs the block:
 //!
 //! - `process`: a test without hosts
-//! - `live=CASE`: a live case
+//! - `live=SCENARIO`: a live scenario
 //! - `ci`: `.ci/run`
 //! - `terraform=STORY`: `terraform/tests`
 //! - `play`: the tests of the Ansible collection

@@ -1,4 +1,4 @@
-//! Runs Go in the modules below `tests/live`, which pin the versions of programs that cases need.
+//! Runs Go in the modules below `tests/live`, which pin the versions of programs that scenarios need.
 
 use std::{path::PathBuf, process::Command};
 
@@ -23,7 +23,7 @@ pub fn run(module: &str, arguments: &[&str]) -> Result<String> {
     String::from_utf8(output.stdout).context("go prints text")
 }
 
-/// The directory for what is built from a module. It outlasts the case.
+/// The directory for what is built from a module. It outlasts the scenario.
 pub fn output(module: &str, version: &str) -> Result<PathBuf> {
     let root = pages::root().canonicalize()?;
     let target =

@@ -1,4 +1,4 @@
-//! Reads the journals of a case's operator. Start at [`Tail::start`].
+//! Reads the journals of a scenario's operator. Start at [`Tail::start`].
 
 use std::{
     collections::HashSet,
@@ -16,7 +16,7 @@ use super::stage::Stage;
 
 const JOURNAL: &str = "events.jsonl";
 
-/// The pause between two searches for new runs. A case may have hundreds, and the hosts need the processors.
+/// The pause between two searches for new runs. A scenario may have hundreds, and the hosts need the processors.
 const SEARCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether a line in any journal contains all these words.
@@ -38,7 +38,7 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// `directory` is that of the case.
+    /// `directory` is that of the scenario.
     pub fn start(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),

@@ -1,7 +1,6 @@
 //! Kills commands with SIGKILL at points of their journals, and starts them again. Start at [`until_done`] and [`run_until`].
 
 use std::{
-    collections::BTreeSet,
     fs,
     time::{Duration, Instant},
 };
@@ -114,58 +113,10 @@ pub enum Ended {
 /// Runs a command and kills it once its journal has reached this point.
 pub fn run_until(stage: &Stage, verb: &[&str], place: &Place) -> Result<Ended> {
     let mut times = 0;
-    run_until_line(stage, verb, place.after_max, |line| {
+    let mut is_met = |line: &str| {
         times += usize::from(place.words.iter().all(|word| line.contains(word)));
         times >= place.times
-    })
-}
-
-/// Runs a command repeatedly, until a run completes. Each run is killed when it starts a step at which no run was killed before. Returns these
-/// steps, as host and end state.
-pub fn at_every_step(stage: &mut Stage, verb: &[&str]) -> Result<BTreeSet<(String, String)>> {
-    let mut killed: BTreeSet<(String, String, String)> = BTreeSet::new();
-    loop {
-        let mut met = None;
-        let ended = run_until_line(stage, verb, Duration::ZERO, |line| {
-            met = started_step(line).filter(|step| !killed.contains(step));
-            met.is_some()
-        })?;
-        if let Ended::ByItself(code) = ended {
-            // A run that was killed while it spread cluster DNS had completed its restore, which is not repeated.
-            let was_complete = killed.iter().any(|(_, state, _)| state == "dnsSpread");
-            let said = fs::read_to_string(stage.directory.join("killed.log"))?;
-            stage.check(
-                "the last run ends well",
-                code == Some(0)
-                    || (was_complete && said.contains("this backup was restored already")),
-            );
-            let steps = killed.into_iter().map(|(host, state, _)| (host, state));
-            return Ok(steps.collect());
-        }
-        killed.extend(met);
-    }
-}
-
-/// If this line of a journal starts a step: its host, its end state and the node that it is about.
-fn started_step(line: &str) -> Option<(String, String, String)> {
-    if !line.contains("\"stepStarted\"") {
-        return None;
-    }
-    let entry: serde_json::Value = serde_json::from_str(line).ok()?;
-    let step = &entry["event"]["step"];
-    let host = step["on"]["host"].as_str()?;
-    let (state, fields) = step["ensure"]["host"].as_object()?.iter().next()?;
-    let about = format!("{}{}", fields["node"], fields["backend"]);
-    Some((host.to_owned(), state.clone(), about))
-}
-
-/// Runs a command and kills it at most `after_max` after a line of its journal has met the condition.
-fn run_until_line(
-    stage: &Stage,
-    verb: &[&str],
-    after_max: Duration,
-    mut is_met: impl FnMut(&str) -> bool,
-) -> Result<Ended> {
+    };
     let mut tail = Tail::start(&stage.directory);
     let log = fs::File::create(stage.directory.join("killed.log"))?;
     let mut child = stage
@@ -188,7 +139,7 @@ fn run_until_line(
             progressed = Instant::now();
         }
         if lines.iter().any(|line| is_met(line)) {
-            until_another_stands(&mut tail, after_max)?;
+            until_another_stands(&mut tail, place.after_max)?;
             kill(Pid::from_raw(child.id() as i32), Signal::SIGKILL)?;
             child.wait()?;
             return Ok(Ended::Killed);

@@ -1,8 +1,8 @@
-//! Finds what a live case left behind on this machine.
+//! Finds what a live scenario left behind on this machine.
 
 use std::{collections::BTreeSet, fs, process::Command};
 
-/// The state of this machine that a case must restore.
+/// The state of this machine that a scenario must restore.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Machine {
     mounts: BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! Sends requests to the API while a case runs: over new connections and a persistent one, with writes and a watch, from outside and through the
+//! Sends requests to the API while a scenario runs: over new connections and a persistent one, with writes and a watch, from outside and through the
 //! endpoint. At the end it reads back all acknowledged writes. Start at [`Load::start`].
 
 use std::{
@@ -51,7 +51,7 @@ pub struct Load {
 #[derive(Clone, Copy)]
 pub struct Moment(Duration);
 
-/// The worst effect on clients that a case allows.
+/// The worst effect on clients that a scenario allows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Harm {
     /// Requests that failed twice, and an interrupted watch.
@@ -141,7 +141,7 @@ impl Load {
         Moment(self.probe.now().saturating_sub(ago))
     }
 
-    /// Ends the load, reads all writes back, and checks the effect of each part of the case on clients. A part has a name and ends when the next one
+    /// Ends the load, reads all writes back, and checks the effect of each part of the scenario on clients. A part has a name and ends when the next one
     /// starts.
     pub fn finish(self, stage: &mut Stage, parts: &[(&str, Moment)]) -> Result<()> {
         self.end(stage, parts, Harm::Failures).map(drop)

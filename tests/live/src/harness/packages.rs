@@ -1,4 +1,4 @@
-//! What the cases about installation share: Quorate's packages, and scripts that inspect programs.
+//! What the scenarios about installation share: Quorate's packages, and scripts that inspect programs.
 
 use std::{
     ffi::OsStr,
@@ -13,7 +13,7 @@ use super::{
     stage::{Stage, finish, said},
 };
 
-/// The cargo that runs the cases.
+/// The cargo that runs the scenarios.
 pub fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
@@ -33,7 +33,7 @@ pub fn build(options: &[&OsStr]) -> Result<PathBuf> {
     Ok(String::from_utf8(packaged.stdout)?.trim().into())
 }
 
-/// Runs a script in the directory of the case, with a path as `$0`, and returns its standard output.
+/// Runs a script in the directory of the chain, with a path as `$0`, and returns its standard output.
 pub fn shell(stage: &Stage, script: &str, path: &Path) -> Result<String> {
     let mut sh = Command::new("bash");
     stage.surroundings(sh.args(["-eo", "pipefail", "-c", script]).arg(path));

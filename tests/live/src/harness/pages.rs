@@ -29,29 +29,29 @@ fn pages() -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// The blocks that name this case, with their pages.
-pub fn of(case: &str) -> Result<Vec<(PathBuf, Block)>> {
+/// The blocks that name this scenario, with their pages.
+pub fn of(scenario: &str) -> Result<Vec<(PathBuf, Block)>> {
     let mut found = Vec::new();
     for page in pages()? {
         let text = fs::read_to_string(root().join(&page))
             .with_context(|| format!("failed to read {}", page.display()))?;
         let named = blocks(&text)
             .into_iter()
-            .filter(|block| block.by == format!("live={case}"));
+            .filter(|block| block.by == format!("live={scenario}"));
         found.extend(named.map(|block| (page.clone(), block)));
     }
     Ok(found)
 }
 
-/// Writes the files that a page of the guide shows for this case, with the page's cluster name replaced by this case's.
-pub fn write_files(page: &str, case: &str, name: (&str, &str), directory: &Path) -> Result<()> {
+/// Writes the files that a page of the guide shows for this scenario, with the page's cluster name replaced by this scenario's.
+pub fn write_files(page: &str, scenario: &str, name: (&str, &str), directory: &Path) -> Result<()> {
     let text = fs::read_to_string(root().join("docs/guide").join(page))?;
     let shown = files(&text);
     let mut ours = shown
         .iter()
-        .filter(|file| file.by == format!("live={case}"))
+        .filter(|file| file.by == format!("live={scenario}"))
         .peekable();
-    anyhow::ensure!(ours.peek().is_some(), "{page} shows no file for {case}");
+    anyhow::ensure!(ours.peek().is_some(), "{page} shows no file for {scenario}");
     for file in ours {
         fs::write(
             directory.join(&file.name),
@@ -61,13 +61,13 @@ pub fn write_files(page: &str, case: &str, name: (&str, &str), directory: &Path)
     Ok(())
 }
 
-/// How the commands of a page are adapted to a case.
+/// How the commands of a page are adapted to a scenario.
 pub struct Reading<'a> {
     /// Replacements in commands and in their expected output.
     pub words: &'a [(&'a str, &'a str)],
     /// The working directory of the commands.
     pub directory: &'a Path,
-    /// Called after each command, for what a case has to do and a reader does not.
+    /// Called after each command, for what a scenario has to do and a reader does not.
     pub after: &'a dyn Fn(&mut Stage, &str) -> Result<()>,
 }
 
@@ -82,14 +82,19 @@ pub fn programs(stage: &Stage) -> Result<PathBuf> {
     Ok(programs)
 }
 
-/// Runs every block that names this case, in the order of the pages. Stops at the first command that fails, because later ones depend on it.
-pub fn run(stage: &mut Stage, case: &str, reading: &Reading<'_>) -> Result<()> {
-    run_blocks(stage, of(case)?, reading)
+/// Runs every block that names this scenario, in the order of the pages. Stops at the first command that fails, because later ones depend on it.
+pub fn run(stage: &mut Stage, scenario: &str, reading: &Reading<'_>) -> Result<()> {
+    run_blocks(stage, of(scenario)?, reading)
 }
 
 /// Like [`run`], for the one block whose first command begins with these words.
-pub fn run_block(stage: &mut Stage, case: &str, words: &str, reading: &Reading<'_>) -> Result<()> {
-    let mut blocks = of(case)?;
+pub fn run_block(
+    stage: &mut Stage,
+    scenario: &str,
+    words: &str,
+    reading: &Reading<'_>,
+) -> Result<()> {
+    let mut blocks = of(scenario)?;
     blocks.retain(|(_, block)| {
         block
             .commands

@@ -1,4 +1,4 @@
-//! Runs programs for the cases. On SIGTERM or SIGINT the running program ends first, and the case can still clean up. Start at [`finish`].
+//! Runs programs for the scenarios. On SIGTERM or SIGINT the running program ends first, and the scenario can still clean up. Start at [`finish`].
 
 use std::{
     fs,
@@ -22,7 +22,7 @@ static ENDING: AtomicBool = AtomicBool::new(false);
 /// The process ID of the running program. 0: none.
 static WAITED_FOR: AtomicI32 = AtomicI32::new(0);
 
-/// Handles SIGTERM and SIGINT: ends the running program and prevents new ones, so that the case can clean up.
+/// Handles SIGTERM and SIGINT: ends the running program and prevents new ones, so that the scenario can clean up.
 pub fn end_gently() -> Result<()> {
     let action = SigAction::new(
         SigHandler::Handler(asked_to_end),
@@ -78,7 +78,7 @@ pub fn finish_with(command: &mut Command, input: Stdio) -> Result<Output> {
     output.with_context(|| format!("failed to wait for {name}"))
 }
 
-/// Runs a shell script in the directory of a case, and returns its standard output.
+/// Runs a shell script in the directory of a chain, and returns its standard output.
 ///
 /// # Errors
 /// If one of its commands fails.

@@ -36,9 +36,9 @@ done
 /// Prints the processor of each ELF file below `$0`.
 const PROCESSORS: &str = r#"{ find "$0" -type f -exec readelf --file-header {} + 2>/dev/null || true; } | sed -n 's/^ *Machine: *//p'"#;
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    ensure!(cfg!(target_arch = "x86_64"), "this case needs x86-64");
+    ensure!(cfg!(target_arch = "x86_64"), "this scenario needs x86-64");
     inspect_packages(stage)?;
     inspect_bundle(stage)
 }

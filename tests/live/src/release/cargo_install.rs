@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     readme::expect_no_demo(stage)?;
     let url = format!("file://{}", fs::canonicalize(pages::root())?.display());

@@ -29,7 +29,7 @@ const PROCESSES: &str = "8";
 /// Specs that may fail once and pass when they are repeated. Many have timeouts of a few seconds, which two cores with five hosts sometimes exceed.
 const REPEATED_MAX: usize = 8;
 
-/// Runs this case.
+/// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let suite = Suite::build(stage)?;
     let file = stage.local_cluster("live-conform", "172.31.90.0/24", 3, 2)?;

@@ -1,4 +1,4 @@
-//! Follows README and guide like a reader who knows nothing else. Each case runs the blocks that name it.
+//! Follows README and guide like a reader who knows nothing else. Each scenario runs the blocks that name it.
 
 use std::{
     fs,
@@ -82,7 +82,7 @@ fn copy_bundle(stage: &Stage, bundles: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a quickstart would use a cluster that this case has not created, which the case would then destroy.
+/// Fails if a quickstart would use a cluster that this scenario has not created, which the scenario would then destroy.
 pub fn expect_no_demo(stage: &Stage) -> Result<()> {
     let list = said(&stage.quorate(&["local", "list"])?);
     ensure!(

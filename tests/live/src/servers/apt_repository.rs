@@ -18,7 +18,7 @@ use crate::harness::{
     stage::{Stage, finish},
 };
 
-/// The public key that signs Kubernetes' repository, in the case's directory.
+/// The public key that signs Kubernetes' repository, in the chain's directory.
 pub const KEY: &str = "kubernetes.asc";
 
 /// URL path of the distribution's repository.
@@ -461,7 +461,7 @@ WantedBy=multi-user.target
 pub const START_CONTAINERD: &str = "#!/bin/sh\nset -e\nif [ \"$1\" = configure ]; then deb-systemd-helper enable containerd.service >/dev/null || true; \
      systemctl daemon-reload; deb-systemd-invoke start containerd.service || true; fi\n";
 
-/// A GPG key that signs repositories. Its GPG home is in the case's directory and is deleted with it.
+/// A GPG key that signs repositories. Its GPG home is in the chain's directory and is deleted with it.
 pub struct Key {
     pub home: PathBuf,
     pub name: String,

@@ -48,7 +48,7 @@ pub struct OfficialRepositories {
 }
 
 impl OfficialRepositories {
-    /// Builds the repositories in the case's directory, and serves them at the given address of this machine.
+    /// Builds the repositories in the chain's directory, and serves them at the given address of this machine.
     pub fn make(stage: &Stage, at: Ipv4Addr) -> Result<Self> {
         let place = stage.directory.join("repositories");
         let (root, makers) = (place.join("served"), place.join("making"));
@@ -126,7 +126,7 @@ pub fn decoys(stage: &Stage, revision: &str) -> Vec<Package> {
         .collect()
 }
 
-/// Writes the public keys into the case's directory, and returns the keys of `components` for the server at `url`.
+/// Writes the public keys into the chain's directory, and returns the keys of `components` for the server at `url`.
 pub fn components(stage: &Stage, url: &str, owner: &Key, vendor: &Key) -> Result<String> {
     let written = |name: &str, key: &Key| {
         let file = stage.directory.join(name);

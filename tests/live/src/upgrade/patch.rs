@@ -1,7 +1,7 @@
 //! A patch upgrade and a reboot of all nodes under load, without a failed request on an established connection. Start at [`run`]. The benchmark of
 //! upgrades shares [`Patch`].
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context, Result};
 
@@ -99,16 +99,6 @@ impl Patch {
         new: &str,
     ) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, 3, workers)?;
-        // `init` writes its default version, whichever the bundle has.
-        let version = format!("kubernetes: {}\n", stage.kubernetes());
-        let text = fs::read_to_string(&file)?;
-        let lines = text
-            .split_inclusive('\n')
-            .map(|line| match line.starts_with("kubernetes:") {
-                true => version.as_str(),
-                false => line,
-            });
-        fs::write(&file, lines.collect::<String>())?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
         let hosts = Bare::open(name)?;
         let old_programs = hosts.run("cp-1", "ls -d /var/lib/quorate/bundles/*/bin")?;
