@@ -2,7 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::Command,
+    process::{Child, Command, Stdio},
 };
 
 use anyhow::{Context, Result, bail};
@@ -29,8 +29,12 @@ pub fn target_directory() -> PathBuf {
 pub fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root()).args(arguments);
-    // `cargo run` sets variables that describe this package. Some build scripts, such as ring's, watch them. They would run again, with everything
-    // that depends on them, after each direct call of cargo.
+    without_package(command)
+}
+
+/// `cargo run` sets variables that describe this package. Some build scripts, such as ring's, watch them. They would run again, with everything that
+/// depends on them, after each direct call of cargo.
+fn without_package(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -60,6 +64,36 @@ fn host_triple() -> Result<String> {
 /// If the build fails.
 pub fn quorate(progress: &mut Progress) -> Result<PathBuf> {
     static_quorate(progress, "Build quorate", &root(), &target_directory())
+}
+
+/// The build of [`quorate`] at the lowest priority, until this is dropped. It uses the processors while other steps download or wait.
+///
+/// It reports nothing: [`quorate`] later waits for cargo's lock, and shows what is left to do or has failed.
+pub struct Ahead(Child);
+
+impl Ahead {
+    /// Starts the build.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn start() -> Result<Self> {
+        let cargo = static_cargo(&["build", "--release"])?;
+        let mut nice = without_package(Command::new("nice"));
+        nice.args(["-n", "19"])
+            .arg(cargo.get_program())
+            .args(cargo.get_args())
+            .current_dir(root())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        Ok(Self(nice.spawn().context("failed to start `nice`")?))
+    }
+}
+
+impl Drop for Ahead {
+    fn drop(&mut self) {
+        let _it_has_ended_already = self.0.kill().and_then(|()| self.0.wait());
+    }
 }
 
 /// Builds `quorate` like [`quorate`], for a processor as `uname -m` names it, with Debian's cross compiler.

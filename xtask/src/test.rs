@@ -10,6 +10,7 @@ use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 use anyhow::{Context, Result, ensure};
 
 use crate::{
+    build,
     durations::{self, Durations},
     live::{self, Need},
     machine::{self, Machine},
@@ -143,6 +144,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     };
     test.announce(&jobs);
     test.prepare_machine(&jobs)?;
+    let needs_release = test.obstacle.is_none() && jobs.iter().any(|job| job.chain().is_some());
+    let _ahead = needs_release.then(build::Ahead::start).transpose()?;
     for (number, job) in (1..).zip(&jobs) {
         eprintln!("\n== {} ({number} of {})", job.name, jobs.len());
         match &job.work {
