@@ -48,7 +48,7 @@ struct Runners {
 /// If a page cannot be read.
 pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
     let root = build::root();
-    let runners = Runners::look()?;
+    let runners = Runners::look(files)?;
     let mut findings = Vec::new();
     let pages = files
         .iter()
@@ -102,12 +102,12 @@ fn unread(page: &str) -> impl Iterator<Item = usize> {
 }
 
 impl Runners {
-    fn look() -> Result<Self> {
+    fn look(files: &[PathBuf]) -> Result<Self> {
         let read = |path: &str| fs::read_to_string(build::root().join(path));
         let ci = read(".ci/run")?;
         let stories = read("terraform/tests/against_moto.py")?;
         Ok(Self {
-            scenarios: promises::scenarios_in_source()?,
+            scenarios: promises::scenarios_in_source(files)?,
             ci: ci
                 .lines()
                 .map(|line| line.trim_start_matches("exec ").to_owned())

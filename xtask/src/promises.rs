@@ -18,19 +18,18 @@ const NOT_YET: &str = "not yet";
 /// The allowed levels of proof, in the second column.
 const LEVELS: &[&str] = &["unit", "simulated", REAL_HOSTS, NOT_YET];
 
-/// Returns the names of the live scenarios, without benchmarks. It reads them from the source, so that this check needs no build.
+/// Returns the names of the live scenarios, without benchmarks. It reads them from the source, so that this check needs no build. A scenario
+/// that the catalogue does not list is dead code for the compiler.
 ///
 /// # Errors
 /// If the source cannot be read.
-pub fn scenarios_in_source() -> Result<Vec<String>> {
-    let folder = build::root().join("tests/live/src");
-    let catalogue = fs::read_to_string(folder.join("catalogue.rs"))?;
-    let subjects = catalogue
-        .lines()
-        .filter_map(|line| line.trim().strip_suffix("::CHAINS,"));
+pub fn scenarios_in_source(files: &[PathBuf]) -> Result<Vec<String>> {
+    let has_tests = |file: &&PathBuf| {
+        file.starts_with("tests/live/src") && !file.starts_with("tests/live/src/bench")
+    };
     let mut names = Vec::new();
-    for subject in subjects.filter(|subject| *subject != "bench") {
-        let mut source = fs::read_to_string(folder.join(subject).join("mod.rs"))?;
+    for file in files.iter().filter(has_tests) {
+        let mut source = fs::read_to_string(build::root().join(file))?;
         source.retain(|letter| !letter.is_whitespace());
         let after = source.split("Scenario{name:\"").skip(1);
         names.extend(after.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
@@ -48,7 +47,7 @@ pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
         let mut inside = files.iter().filter(|file| file.starts_with(path));
         inside.any(|file| is_test(file))
     };
-    Ok(check(&page, &scenarios_in_source()?, has_tests))
+    Ok(check(&page, &scenarios_in_source(files)?, has_tests))
 }
 
 /// Whether a file has tests, or is in a folder of tests.
