@@ -1,0 +1,104 @@
+//! `cargo xtask test` with stand-ins for the builds and the live tests: what it does after a failed scenario, and if a chain cannot run.
+
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, symlink},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use tempfile::TempDir;
+
+/// The programs that only have to exist, or to succeed.
+const IDLE: &str =
+    "cargo conntrack debootstrap gcc go ip iptables nft nice quorate ssh sshd systemd-nspawn";
+
+/// A target directory. Its folder `debug` is also the whole PATH.
+struct Machine(TempDir);
+
+impl Machine {
+    fn new() -> Self {
+        let machine = Self(tempfile::tempdir().unwrap());
+        fs::create_dir(machine.at("debug")).unwrap();
+        let link = |to: &Path, name: &str| symlink(to, machine.at("debug").join(name)).unwrap();
+        for name in IDLE.split(' ') {
+            link(Path::new("/bin/true"), name);
+        }
+        for name in ["date", "git"] {
+            link(&Path::new("/usr/bin").join(name), name);
+        }
+        let fake = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake.sh");
+        link(&fake, "quorate-live");
+        link(&fake, "rustc");
+        machine
+    }
+
+    fn at(&self, path: &str) -> PathBuf {
+        self.0.path().join(path)
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.at(path)).unwrap_or_default()
+    }
+
+    /// Runs the chain, and returns standard output and standard error of a run that has to fail.
+    fn test(&self, ci: bool) -> (String, String) {
+        let output = Command::new(env!("CARGO_BIN_EXE_xtask"))
+            .args(["test", "--no-install", "--only", "lifecycle"])
+            .env("PATH", self.at("debug"))
+            .env("CARGO", "cargo")
+            .env("CARGO_TARGET_DIR", self.0.path())
+            .env("CI", ci.to_string())
+            .env("QUORATE_SEED", "42")
+            .output()
+            .unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        let (stdout, stderr) = (text(output.stdout), text(output.stderr));
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        (stdout, stderr)
+    }
+}
+
+#[test]
+fn the_scenarios_after_a_failed_one_run_on_a_new_cluster() {
+    let machine = Machine::new();
+    if machine.0.path().metadata().unwrap().uid() != 0 {
+        return eprintln!("SKIPPED: only root runs chains");
+    }
+    let (totals, report) = machine.test(true);
+    assert_eq!(totals, "10 passed, 1 failed, 0 skipped\n", "{report}");
+    assert_eq!(
+        machine.read("clusters"),
+        "newcomer backup restore\nrestore\n"
+    );
+    let (_, failures) = report.split_once("\nFailed:\n").unwrap();
+    for words in [
+        "scenario `backup`",
+        "FAILED  the archive opens",
+        "QUORATE_SEED=42 cargo xtask test --only backup",
+    ] {
+        assert!(failures.contains(words), "{words}: {failures}");
+    }
+    let kept = machine.read("xtask/failed/backup/output.log");
+    assert!(kept.contains("the archive opens"), "{kept}");
+    let durations = machine.read("xtask/durations.tsv");
+    assert!(durations.contains("live/lifecycle/restore\t7\tmeasured"));
+    assert!(!durations.contains("backup"), "{durations}");
+}
+
+#[test]
+fn a_chain_that_cannot_run_is_skipped_visibly_but_not_in_ci() {
+    let machine = Machine::new();
+    fs::remove_file(machine.at("debug/go")).unwrap();
+    let (totals, report) = machine.test(false);
+    assert_eq!(totals, "0 passed, 0 failed, 3 skipped\n", "{report}");
+    assert!(report.contains("SKIPPED: live scenario restore: "));
+
+    let (totals, report) = machine.test(true);
+    assert_eq!(totals, "");
+    assert!(
+        report.contains("error: CI has to run the chain `lifecycle`: "),
+        "{report}"
+    );
+    assert_eq!(machine.read("clusters"), "");
+}
