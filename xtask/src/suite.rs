@@ -42,7 +42,7 @@ pub const UNIT: &str = "unit";
 const CHECKS: [(Check, &str, Tier, &str); 7] = [
     (Check::Lints, "lints", Tier::Main, "formats, linters, licences, and the plugins of the Ansible collection"),
     (Check::Unit, UNIT, Tier::Main, "the tests of all crates, and the scripts over the simulated cluster"),
-    (Check::Simulated, "simulated", Tier::Main, "whole runs in the simulated cluster, and a few seeds of random faults"),
+    (Check::Simulated, "simulated", Tier::Full, "whole runs in the simulated cluster, and a few seeds of random faults"),
     (Check::Model, "model", Tier::Full, "the model checker, seeded bugs, and 20,000 seeds"),
     (Check::Collection, "collection", Tier::Full, "all plays of the Ansible collection without hosts, with two versions of Ansible"),
     (Check::Terraform, "terraform", Tier::Full, "the Terraform modules, and their examples against a stand-in for AWS"),
