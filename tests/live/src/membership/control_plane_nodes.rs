@@ -230,7 +230,7 @@ impl ControlPlaneNodes {
                 .and_then(|entry| entry["at"].as_u64())
         };
         let begin = at("stepStarted", "memberGone").context("a member was removed")?;
-        let end = at("stepStands", "serving").context("somebody served")?;
+        let end = at("stepStands", "serving").context("a node served")?;
         Ok(end.saturating_sub(begin) as f64 / 1000.0)
     }
 }

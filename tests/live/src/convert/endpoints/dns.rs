@@ -85,7 +85,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         .map(|host| (*host).to_owned())
         .collect();
     stage.wait(
-        "and everybody else is Ready",
+        "and all other nodes are Ready",
         WORKERS_BACK.saturating_sub(began.elapsed()),
         |stage| api.ready(stage).is_ok_and(|ready| ready == others),
     );

@@ -58,7 +58,7 @@ fn its_owners_balancer(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<Stri
         &words,
         &["endpoint-silent"],
     );
-    same(stage, "and nobody was led anywhere", &kept(foreign)?, was);
+    same(stage, "and no client was switched", &kept(foreign)?, was);
     lead(
         hosts,
         LB,
@@ -94,14 +94,14 @@ fn records_alone(stage: &mut Stage, foreign: &Foreign, was: &BTreeSet<String>) -
         &words,
         &["endpoint-records", &too_early],
     );
-    same(stage, "and nobody was led anywhere", &kept(foreign)?, was);
+    same(stage, "and no client was switched", &kept(foreign)?, was);
     points_to(hosts, NAME, &[FIRST_NODE])?;
     let begun = begun(foreign)?;
     pause(stage, file, "kubeconfigs")?;
     let words = refused(stage, file)?;
     told(
         stage,
-        "who is connected is named, and that nobody can tell by which name",
+        "connected clients are named, and that the name they use is unknown",
         &words,
         &["old-address-in-use", HERE, &endpoint(NAME)],
     );

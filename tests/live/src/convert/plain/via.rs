@@ -37,7 +37,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         &balancer,
     ])?;
     stage.check_eq(
-        "`quorate adopt --via` says that nobody could be looked at",
+        "`quorate adopt --via` says that no host could be checked",
         &adopted.status.code(),
         &Some(5),
     );
@@ -52,7 +52,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     };
     same(
         stage,
-        "the file that it wrote names the hosts of the one by hand, the workers too, which nobody told it",
+        "the file that it wrote has the same hosts as the manual one, with the workers from the API",
         &of(&by_api),
         &of(&by_hand),
     );
