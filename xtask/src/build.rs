@@ -176,15 +176,21 @@ fn static_quorate(
     Ok(target.join(&triple).join("release/quorate"))
 }
 
-/// Builds `quorate` with the profile of the tests. This binary is good enough to build a bundle, and its build takes many minutes less.
+/// The crate of the simulated cluster.
+pub const MODEL: &str = "quorate-testkit";
+
+/// Builds all programs with the profile of the tests, and returns their directory. `with_tests`: also the tests of the crates.
+///
+/// That `quorate` is good enough to build a bundle, and its build takes many minutes less.
 ///
 /// # Errors
 /// If the build fails.
-pub fn quorate_for_tests(progress: &mut Progress) -> Result<PathBuf> {
-    // With the whole workspace, the libraries have the features with which the tests have built them.
-    let build = ["build", "--locked", "--workspace", "--bin", "quorate"];
-    progress.build("Build quorate for tests", &mut cargo(&build))?;
-    Ok(target_directory().join("debug/quorate"))
+pub fn workspace(progress: &mut Progress, with_tests: bool) -> Result<PathBuf> {
+    let mut all = cargo(&["build", "--workspace", "--exclude", MODEL, "--locked"]);
+    // There are no examples. Asking for them gives the libraries the features that the tests need, so that they are compiled only once.
+    all.args(["--bins", if with_tests { "--tests" } else { "--examples" }]);
+    progress.build("Build the workspace", &mut all)?;
+    Ok(target_directory().join("debug"))
 }
 
 /// The directory of the bundles.

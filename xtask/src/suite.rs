@@ -110,23 +110,35 @@ pub fn of_tier(jobs: &[Job], tier: Tier) -> Vec<Job> {
     jobs.iter().filter(runs).cloned().collect()
 }
 
-/// The job with this name, or a chain with only the scenario that has it.
+/// The jobs with these names, in the order of the names. A chain that is not named itself has only the scenarios that are.
 ///
 /// # Errors
-/// If there is neither.
-pub fn named(jobs: &[Job], name: &str, durations: &Durations) -> Result<Job> {
-    if let Some(job) = jobs.iter().find(|job| job.name == name) {
-        return Ok(job.clone());
+/// If a name is unknown.
+pub fn named(jobs: &[Job], names: &[String], durations: &Durations) -> Result<Vec<Job>> {
+    let mut chosen: Vec<Job> = Vec::new();
+    for name in names {
+        let has_it = |chain: &Chain| chain.scenarios.iter().any(|one| one.name == *name);
+        let job = jobs
+            .iter()
+            .find(|job| job.name == *name || job.chain().is_some_and(has_it))
+            .with_context(|| {
+                format!(
+                    "no test is called `{name}`; `cargo xtask test --only list` shows the names"
+                )
+            })?;
+        if chosen.iter().any(|earlier| earlier.name == job.name) {
+            continue;
+        }
+        chosen.push(match job.chain() {
+            Some(chain) if !names.contains(&job.name) => {
+                let mut part = chain.clone();
+                part.scenarios.retain(|one| names.contains(&one.name));
+                Job::live(part, durations)?
+            }
+            _ => job.clone(),
+        });
     }
-    let alone = jobs.iter().find_map(|job| {
-        let mut chain = job.chain()?.clone();
-        chain.scenarios.retain(|scenario| scenario.name == name);
-        (!chain.scenarios.is_empty()).then_some(chain)
-    });
-    let alone = alone.with_context(|| {
-        format!("no test is called `{name}`; `cargo xtask test --only list` shows the names")
-    })?;
-    Job::live(alone, durations)
+    Ok(chosen)
 }
 
 /// How long these jobs take together.
@@ -236,9 +248,16 @@ mod tests {
         let durations = "live/c 100 measured\nlive/c/a 10 measured\nlive/c/b 1 measured";
         let durations = Durations::parse(durations).unwrap();
         let jobs = [Job::live(Chain::example("c", &["a", "b"]), &durations).unwrap()];
-        let seconds = |name| named(&jobs, name, &durations).map(|job| job.expected.as_secs());
-        assert_eq!((seconds("c").unwrap(), seconds("b").unwrap()), (111, 101));
-        assert!(seconds("d").is_err());
+        let seconds = |names: &str| -> Result<Vec<u64>> {
+            let names: Vec<String> = names.split(',').map(str::to_owned).collect();
+            let chosen = named(&jobs, &names, &durations)?;
+            Ok(chosen.iter().map(|job| job.expected.as_secs()).collect())
+        };
+        assert_eq!(seconds("b").unwrap(), [101]);
+        for whole in ["c", "b,a", "b,c"] {
+            assert_eq!(seconds(whole).unwrap(), [111], "{whole}");
+        }
+        assert!(seconds("a,d").is_err());
     }
 
     #[test]

@@ -167,7 +167,8 @@ pub fn check(progress: &mut Progress, tier: Tier, ci: bool) -> Result<Counts> {
     let mut variables = program(progress, tier)?;
     if tier != Tier::Quick {
         // The scripts also test `quorate infra`, which runs Terraform.
-        variables.push(("QUORATE_BINARY", build::quorate_for_tests(progress)?));
+        let programs = build::workspace(progress, false)?;
+        variables.push(("QUORATE_BINARY", programs.join("quorate")));
         variables.extend(tools(progress, &TOOLS, ci)?);
     }
     for suite in suites(tier) {

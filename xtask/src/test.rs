@@ -35,9 +35,14 @@ pub struct Options {
     /// Skip checks and scenarios that already passed on this commit. They are listed and counted as skipped.
     #[arg(long)]
     resume: bool,
-    /// Only run the check, chain or scenario with this name. `list` shows the names.
-    #[arg(long, value_name = "NAME", conflicts_with = "tier")]
-    only: Option<String>,
+    /// Only run the checks, chains or scenarios with these names. Scenarios of one chain share their cluster. `list` shows the names.
+    #[arg(
+        long,
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        conflicts_with = "tier"
+    )]
+    only: Vec<String>,
     /// Do not install missing Debian packages: list them and stop.
     #[arg(long)]
     no_install: bool,
@@ -45,8 +50,8 @@ pub struct Options {
 
 impl Options {
     fn choose(&self, all: &[Job], durations: &Durations) -> Result<Vec<Job>> {
-        if let Some(name) = &self.only {
-            return Ok(vec![suite::named(all, name, durations)?]);
+        if !self.only.is_empty() {
+            return suite::named(all, &self.only, durations);
         }
         let tier = match (self.full, self.release) {
             (true, _) => Tier::Full,
@@ -117,11 +122,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Ok(text) => text.parse().context("QUORATE_SEED is not a number")?,
         Err(_) => runs.seed(),
     };
-    let with_tests = !options.release && options.only.as_ref().is_none_or(|it| it == suite::UNIT);
-    let program = cargo::build_all(&mut progress, with_tests)?;
+    let only = &options.only;
+    let with_tests =
+        !options.release && (only.is_empty() || only.iter().any(|it| it == suite::UNIT));
+    let program = build::workspace(&mut progress, with_tests)?.join("quorate-live");
     let durations = Durations::committed()?;
     let all = suite::jobs(live::chains(&program)?, &durations)?;
-    if options.only.as_deref() == Some("list") {
+    if *only == ["list"] {
         list(&all);
         return Ok(ExitCode::SUCCESS);
     }

@@ -5,19 +5,10 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use super::Test;
-use crate::{build, conda, progress::Progress, terraform};
-
-/// The crate of the simulated cluster.
-const MODEL: &str = "quorate-testkit";
-
-/// Builds the live tests and `quorate`, and returns the path of the former. `with_tests`: also those of [`Test::workspace`]. A separate command would
-/// select other features of the libraries, and compile several crates twice.
-pub(super) fn build_all(progress: &mut Progress, with_tests: bool) -> Result<PathBuf> {
-    let mut all = build::cargo(&["build", "--workspace", "--exclude", MODEL, "--locked"]);
-    all.arg("--bins").args(with_tests.then_some("--tests"));
-    progress.build("Build the workspace", &mut all)?;
-    Ok(build::target_directory().join("debug/quorate-live"))
-}
+use crate::{
+    build::{self, MODEL},
+    conda, terraform,
+};
 
 impl Test<'_> {
     /// Runs the tests of all crates except the one whose tests run optimised in a separate step.
