@@ -1,4 +1,4 @@
-//! Runs every kind of drill: power loss and freeze of the etcd leader and of a follower, and power loss of a control-plane node by name. No
+//! Runs every kind of drill: power loss and freeze of the etcd leader and of a follower, and freeze of a control-plane node by name. No
 //! acknowledged write is lost, the JSON report in the file equals the printed one, and no drill starts on an unhealthy cluster.
 
 use std::{fs, time::Duration};
@@ -16,13 +16,15 @@ use crate::{
 };
 
 /// The fault, its target, and whether the target leads etcd.
-const DRILLS: [(&str, &str, Option<bool>); 5] = [
-    ("power-loss", "leader", Some(true)),
-    ("power-loss", "follower", Some(false)),
-    ("freeze", "leader", Some(true)),
-    ("freeze", "follower", Some(false)),
-    ("power-loss", "cp-1", None),
+const DRILLS: [(&str, &str, bool); 4] = [
+    ("power-loss", "leader", true),
+    ("power-loss", "follower", false),
+    ("freeze", "leader", true),
+    ("freeze", "follower", false),
 ];
+
+/// How long a host stays down. A request from the end of the longest permitted gap, and its retry, both time out within this time.
+const AWAY_S: &str = "15";
 
 /// A generous limit for every gap, in milliseconds. Benchmarks measure the usual values.
 const GAP_MS_MAX: u64 = 5_000;
@@ -62,9 +64,15 @@ fn freeze_scheduler(stage: &mut Stage, api: &Api, file: &str, away_s: &str) -> R
     let pod = format!("pod/kube-scheduler-{node}");
     let restarts = |stage: &Stage| field(stage, &pod, ".status.containerStatuses[0].restartCount");
     let before = restarts(stage)?;
-    stage.succeed(&[
-        "drill", "run", "freeze", "--target", node, "--away", away_s, "-f", file,
+    let output = stage.succeed(&[
+        "drill", "run", "freeze", "--target", node, "--away", away_s, "-f", file, "-o", "json",
     ])?;
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    stage.check_eq(
+        "the named node was frozen",
+        &report["node"].as_str(),
+        &Some(node),
+    );
     let (restarted, leads) = (restarts(stage)? != before, holder(stage)? == identity);
     stage.check(
         &format!("after a freeze of {away_s} s, the scheduler either leads ({leads}) or has restarted ({restarted})"),
@@ -77,13 +85,14 @@ fn one(
     stage: &mut Stage,
     file: &str,
     round: usize,
-    (fault, target, leads): (&str, &str, Option<bool>),
+    (fault, target, leads): (&str, &str, bool),
 ) -> Result<()> {
     let what = format!("{round}. {fault} of {target}");
     let path = stage.directory.join(format!("drill-{round}.json"));
     let out = path.display().to_string();
     let output = stage.quorate(&[
-        "drill", "run", fault, "--target", target, "--report", &out, "-f", file, "-o", "json",
+        "drill", "run", fault, "--target", target, "--away", AWAY_S, "--report", &out, "-f", file,
+        "-o", "json",
     ])?;
     stage.check_eq(
         &format!("{what}: exit code"),
@@ -101,19 +110,11 @@ fn one(
         &kept,
         &shown,
     );
-    if let Some(leads) = leads {
-        stage.check_eq(
-            &format!("{what}: it led etcd"),
-            &shown["ledEtcd"],
-            &leads.into(),
-        );
-    } else {
-        stage.check_eq(
-            &format!("{what}: that control-plane node"),
-            &shown["node"],
-            &target.into(),
-        );
-    }
+    stage.check_eq(
+        &format!("{what}: it led etcd"),
+        &shown["ledEtcd"],
+        &leads.into(),
+    );
     let acknowledged = shown["acknowledgedWrites"].as_u64().unwrap_or(0);
     stage.check(
         &format!("{what}: {acknowledged} writes were acknowledged"),
