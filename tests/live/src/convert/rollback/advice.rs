@@ -1,7 +1,11 @@
 //! The advice of `quorate adopt` works as printed. Each of [`PARTS`] causes a problem on an existing cluster and does what the report says, with the
 //! commands and values of the report. Then the cluster has to be healthy, and ready to convert without that finding.
 
-use std::time::{Duration, Instant};
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 
@@ -13,7 +17,7 @@ use crate::{
         foreign::{FIRST_NODE, Foreign, WORKERS},
         judge::{ETCDCTL, members},
         programs::ending,
-        stage::{Stage, said},
+        stage::{Stage, finish, said},
     },
 };
 
@@ -448,10 +452,22 @@ fn large_packets(stage: &mut Stage, owner: &mut Owner<'_>) -> Result<()> {
     }
     hosts.run(new, &request)?;
     // Quorate keeps SSH connections for a minute. They still use the old segment size, and a virtual link drops what exceeds the receiver's MTU.
+    close_ssh_connections(stage)?;
     let idle = "test -z \"$(ss -Htn state established sport = :22)\"";
     let closed = stage.wait("earlier SSH connections have ended", WITHIN, |_| {
         hosts.holds(from, idle) && hosts.holds(to, idle)
     });
     ensure!(closed, "an SSH connection stays open");
+    Ok(())
+}
+
+/// Closes the SSH connections that this chain's runs of Quorate have kept. One that has just expired is no error.
+fn close_ssh_connections(stage: &Stage) -> Result<()> {
+    for socket in fs::read_dir(stage.directory.join("run/quorate"))? {
+        let mut ssh = Command::new("ssh");
+        ssh.args(["-F", "/dev/null", "-O", "exit", "-S"]);
+        // The socket selects the connection. `ssh` only requires that a host is named.
+        finish(ssh.arg(socket?.path()).arg(ADDRESS))?;
+    }
     Ok(())
 }

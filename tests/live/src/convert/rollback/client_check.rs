@@ -58,6 +58,15 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let new = new_kubeconfig(stage, old, file)?;
     let at_new = Load::start_at(&new, Some(balancer(hosts)?), "quorate-live-new")?;
     let part_new = [("switched to the endpoint, at the new address", at_new.now())];
+    // A run that has changed something waits 90 s for clients to leave, as in `convert-odd`. The run after a pause is refused immediately.
+    stage.succeed(&[
+        "convert",
+        "--pause-after",
+        "kubeconfigs",
+        "--yes",
+        "-f",
+        file,
+    ])?;
     let words = refused(stage, file, &["old-address-in-use", "old-address-stored"])?;
     named(stage, &words);
     points_to(stage, hosts, &hosts.address("lb-1")?.to_string(), ADDRESS);
