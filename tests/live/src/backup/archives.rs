@@ -10,6 +10,7 @@ use crate::{
     create::bring_up::healthy,
     harness::{
         bare::Bare,
+        judge::ETCDCTL,
         pages::{self, Reading},
         programs::shell,
         stage::{Stage, finish, said},
@@ -94,21 +95,25 @@ fn interrupted(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
             &(status.status.code(), said(&status).contains("was killed")),
             &(Some(exit_code), exit_code != 0),
         );
+        // The next backup would wait 30 s for the turn of this one to expire.
+        let release = format!("{ETCDCTL} del --prefix /quorate/backup-turn/");
+        hosts.run("cp-3", &release)?;
     }
     hosts.run("cp-3", &format!("systemctl start {SERVICE}"))?;
     healthy(stage, file, Duration::from_secs(60))
 }
 
-/// Two nodes lose power, and stay off. After its wait for a quorum, the third saves its data and records a failure.
+/// Two nodes lose power, and stay off. The third was waiting for the backup of one of them. It saves its own data, and records a failure.
 pub fn without_quorum(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let hosts = &cluster.hosts;
+    let newest = || hosts.run("cp-1", "ls -t /var/lib/quorate/backups/*.age | head -1");
+    let before = newest()?;
+    // A backup that starts without a quorum would first wait five minutes for one.
+    copies::queue(hosts, "cp-2", &["cp-1"])?;
     for node in &cluster.nodes[1..] {
         hosts.power_off(node)?;
     }
-    let newest = || hosts.run("cp-1", "ls -t /var/lib/quorate/backups/*.age | head -1");
-    let before = newest()?;
-    hosts.run("cp-1", &format!("systemctl start --no-block {SERVICE}"))?;
-    stage.wait("the backup fails", Duration::from_secs(600), |_| {
+    stage.wait("the backup fails", Duration::from_secs(180), |_| {
         hosts.holds("cp-1", &format!("systemctl is-failed {SERVICE}"))
     });
     stage.check("it has saved an archive", newest()? != before);

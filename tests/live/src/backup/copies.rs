@@ -111,24 +111,11 @@ pub fn uploaded(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> 
         &(1, 1),
     );
 
-    // The first node has a wrong key. It gets the turn, and is held up until the others wait.
-    let (since_s, first) = (utc::now() + 1, nodes[0]);
-    let until = |text: &str| {
-        format!(
-            "systemctl start --no-block {SERVICE}; timeout 60 sh -c 'until journalctl -u {SERVICE} --since @{since_s} | grep -q \"{text}\"; do sleep 0.2; done'"
-        )
-    };
-    let hold = format!(
-        "sed -i.right 's/^aws_secret_access_key = /&wrong/' /root/.aws/credentials
-         systemd-run --unit hold flock /run/quorate/backup-work.lock sleep 300
-         while flock -n /run/quorate/backup-work.lock true || test $(date +%s) -lt {since_s}; do sleep 0.1; done
-         {}",
-        until("waiting for another backup")
-    );
-    hosts.run(first, &hold)?;
-    for node in &nodes[1..] {
-        hosts.run(node, &until("waiting for the backup of"))?;
-    }
+    // The first node has a wrong key.
+    let first = nodes[0];
+    let spoil = "sed -i.right 's/^aws_secret_access_key = /&wrong/' /root/.aws/credentials";
+    hosts.run(first, spoil)?;
+    let since_s = queue(hosts, first, &nodes[1..])?;
     hosts.run(first, "systemctl stop hold")?;
     let logs = ended(stage, hosts, nodes, since_s)?;
     stage.check_eq(
@@ -146,6 +133,27 @@ pub fn uploaded(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> 
     )?;
     stage.succeed(&["backup", "schedule", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(60))
+}
+
+/// Starts backups. `first` gets the turn and is held up until its unit `hold` stops, and the others wait for it. Returns when their logs begin.
+pub fn queue(hosts: &Bare, first: &str, others: &[&str]) -> Result<u64> {
+    let since_s = utc::now() + 1;
+    let until = |text: &str| {
+        format!(
+            "systemctl start --no-block {SERVICE}; timeout 60 sh -c 'until journalctl -u {SERVICE} --since @{since_s} | grep -q \"{text}\"; do sleep 0.2; done'"
+        )
+    };
+    let hold = format!(
+        "systemd-run --unit hold flock /run/quorate/backup-work.lock sleep 300
+         while flock -n /run/quorate/backup-work.lock true || test $(date +%s) -lt {since_s}; do sleep 0.1; done
+         {}",
+        until("waiting for another backup")
+    );
+    hosts.run(first, &hold)?;
+    for node in others {
+        hosts.run(node, &until("waiting for the backup of"))?;
+    }
+    Ok(since_s)
 }
 
 /// Adds one time in the near future to all timers, and returns the logs of that backup. Local hosts share one clock.

@@ -46,7 +46,8 @@ pub fn populate_with(stage: &Stage, image: &str) -> Result<String> {
         &format!("create secret generic saved --from-literal=key={CANARY}"),
     )?;
     kubectl(stage, &format!("create deployment app --image={image}"))?;
-    kubectl(stage, "create token default")
+    // The default of one hour may end before a chain does.
+    kubectl(stage, "create token default --duration=24h")
 }
 
 /// Creates a ConfigMap, and returns its revision.
