@@ -144,7 +144,8 @@ fn move_keys(stage: &Stage, file: &str) -> Result<()> {
 
 /// Empties the signing flags of the controller managers, as kubeadm does for an external CA, and waits until they run that way.
 fn stop_signing(stage: &mut Stage, file: &str) -> Result<()> {
-    let edit = "cd /etc/kubernetes && sed -E 's/(--cluster-signing-(cert|key)-file=).*/\\1/' manifests/kube-controller-manager.yaml > edited \
+    // `tune` may have rewritten the manifest with quotes.
+    let edit = "cd /etc/kubernetes && sed -E 's,(--cluster-signing-(cert|key)-file=)[a-z/.]*,\\1,' manifests/kube-controller-manager.yaml > edited \
                 && mv edited manifests/kube-controller-manager.yaml";
     on_all(stage, file, edit)?;
     let runs =
