@@ -161,6 +161,12 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
     if !world.foreign {
         foreign::learn(&mut world, approved);
     }
+    // No journal records where the pods of cluster DNS move. The plan of `apply` shows it if they are still on one node.
+    if intent.goal == quorate_plan::Goal::Converge {
+        for cluster in world.clusters.values_mut() {
+            cluster.kube.dns_on = None;
+        }
+    }
     grow_old(&mut world, approved);
     name_old_node(&mut world, intent, approved);
     world.settle();

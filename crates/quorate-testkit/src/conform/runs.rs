@@ -85,8 +85,11 @@ pub fn follow_runs(runs: &Path, happened: &[Dated]) -> Result<Vec<Told>, Journal
     // IDs do not order runs that started within the same second.
     recordings.sort_by_key(|(_, recording)| recording.entries.first().map(|entry| entry.at));
     let mut happened = happened.iter().peekable();
+    // What the latest run with effects started from, and the time of its last event.
+    let (mut before_latest, mut latest_until) = (Left::default(), None);
     for (run, recording) in recordings {
         let began = recording.entries.first().map(|entry| entry.at);
+        let until = recording.entries.last().map(|entry| entry.at);
         while let Some(earlier) = happened.next_if(|other| Some(other.at_ms) <= began) {
             left = earlier.what.to(left);
         }
@@ -95,7 +98,17 @@ pub fn follow_runs(runs: &Path, happened: &[Dated]) -> Result<Vec<Told>, Journal
             .into_iter()
             .map(|entry| entry.event)
             .collect();
-        let (found, after) = one(&events, &left);
+        let (mut found, mut after) = one(&events, &left);
+        let is_effect = |event: &Event| matches!(event, Event::StepStarted { .. });
+        if events.iter().any(is_effect) {
+            (before_latest, latest_until) = (left.clone(), until);
+        } else if began <= latest_until
+            && !matches!(found, Found::GoesOn(_))
+            && let (beside @ Found::GoesOn(_), _) = one(&events, &before_latest)
+        {
+            // It lost the lock to that run, and had planned in the same world.
+            (found, after) = (beside, None);
+        }
         // A run without effects leaves everything unchanged.
         left = after.unwrap_or(left);
         told.push(Told { run: run.id, found });

@@ -341,3 +341,28 @@ async fn a_run_that_began_nothing_leaves_everything_as_it_was() {
     let told = follow_runs(runs.path(), &[]).expect("it is read");
     assert!(matches!(told[2].found, Found::GoesOn(_)), "{}", told[2]);
 }
+
+/// The refused one of two operators starts its journal second. Its plan fits the world in which the other one started.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_lost_the_lock_is_followed() {
+    let (shared, bootstrapped, file) = about_to_replace().await;
+    let swap = apply(&shared, &file, operator(2), Script::none()).await;
+    let (started, rest) = swap.events.split_first().expect("it has begun");
+    let refused = Event::Ended {
+        verdict: Verdict::Refused {
+            refusals: Vec::new(),
+        },
+    };
+
+    let runs = tempfile::tempdir().expect("a directory");
+    written(runs.path(), "run-1", &bootstrapped.events);
+    let mut journal = Journal::open(runs.path(), "run-2").expect("a journal");
+    journal.append(started).expect("it is written");
+    written(runs.path(), "run-3", &[started.clone(), refused]);
+    for event in rest {
+        journal.append(event).expect("it is written");
+    }
+    let told = follow_runs(runs.path(), &[]).expect("it is read");
+    let goes_on = |run: &Told| matches!(run.found, Found::GoesOn(_));
+    assert!(told[1..].iter().all(goes_on), "{}\n{}", told[1], told[2]);
+}
