@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use quorate_bundle::Bundle;
 use quorate_plan::{ClusterName, spec};
 
 use crate::{console::Console, exit::Exit, failure::Failure, show::counted};
@@ -57,7 +58,7 @@ pub struct Arguments {
     /// Where the hosts come from.
     #[arg(long, value_enum, default_value_t)]
     provider: ProviderChoice,
-    /// Kubernetes version. Default: 1.36.8 with official components, 1.35.4 with a bundle.
+    /// Kubernetes version. Default: 1.36.8 with official components, that of `--bundle`, otherwise 1.35.4.
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
     /// The bundle with Kubernetes' components. Default: the standard location for local hosts, official components for others.
@@ -157,7 +158,14 @@ fn text(arguments: &Arguments, provider: ProviderChoice) -> Result<String, Failu
     } = arguments;
     let is_official = provider != ProviderChoice::Local && arguments.bundle.is_none();
     let default = if is_official { OFFICIAL } else { BUNDLED };
-    let kubernetes = arguments.kubernetes.as_deref().unwrap_or(default);
+    // The bundle may not be built yet. `plan` reports one that is missing or damaged.
+    let of_bundle = || {
+        let bundle = Bundle::open(arguments.bundle.as_ref()?).ok()?;
+        Some(bundle.manifest().kubernetes.to_string())
+    };
+    let kubernetes = (arguments.kubernetes.clone())
+        .or_else(of_bundle)
+        .unwrap_or_else(|| default.to_owned());
     let mut out = format!(
         "\
 # A Quorate cluster file. `quorate plan -f FILE` shows the changes; only `quorate apply` makes them.

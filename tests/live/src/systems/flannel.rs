@@ -47,9 +47,7 @@ pub fn create(stage: &mut Stage, system: System) -> Result<()> {
     const NAME: &str = "live-system";
     let file = &stage.cluster("system.yaml").display().to_string();
     let bundle = stage.bundle.display().to_string();
-    let version = stage.kubernetes().to_owned();
-    let init = ["init", "--name", NAME, "--kubernetes", &version];
-    stage.succeed(&[&init[..], &["--bundle", &bundle, file]].concat())?;
+    stage.succeed(&["init", "--name", NAME, "--bundle", &bundle, file])?;
     stage.settle_in("172.31.106.0/24", file)?;
     stage.without_backups(file)?;
     let with_default = fs::read_to_string(file)?;
