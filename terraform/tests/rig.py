@@ -8,6 +8,7 @@ import http.client
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -272,6 +273,9 @@ class Folder:
         }
         if init:
             self.terraform("init", f"-plugin-dir={tools.plugins}")
+            # Every command would verify the provider's checksum, which takes seconds for its gigabyte.
+            lock = self.path / ".terraform.lock.hcl"
+            lock.write_text(re.sub(r"hashes = \[.*?\]", "", lock.read_text(), flags=re.DOTALL))
 
     def try_terraform(self, *arguments):
         began = time.monotonic()
