@@ -21,6 +21,7 @@ import argparse
 import concurrent.futures
 import json
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -320,12 +321,12 @@ def quorate_infra(run):
         code, output = interrupted(process, "Provisioning with")
     finally:
         end(process)
-    run.that(code == 130 and "was asked to end, and is waited for" in output and "what is left" in output, "Ctrl-C ends Terraform at what it is at", output[-3000:])
+    run.that(code == 130 and "Terraform is stopping" in output and "what is left" in output, "Ctrl-C ends Terraform at what it is at", output[-3000:])
     known = set(folder.resources())
     run.that("terraform_data.pause" in known and "terraform_data.after" not in known, "what was begun is in the state, and nothing was begun after", known)
     pause.write_text(PAUSE.replace("SECONDS", "0"))
     code, output = quorate("plan", "-f", "demo.yaml", "--out", "saved")
-    run.that(code == 0 and "-/+ terraform_data.pause" in output and "+ terraform_data.after" in output and "2 resources to make" in output, "planned again, what is left is to be made", output[-3000:])
+    run.that(code == 0 and "-/+ terraform_data.pause" in output and "+ terraform_data.after" in output and "2 resources to create" in output, "planned again, what is left is to be made", output[-3000:])
     code, output = quorate("apply", "saved", "--yes")
     run.that(code == 0 and "Applied in" in output, "and it is made", output[-3000:])
 
@@ -340,7 +341,7 @@ def quorate_infra(run):
             code, output = quorate(*verb)
             run.that(code == 3 and finding in output, f"{what}: {verb[0]} is refused while nobody can ask etcd", output[-3000:])
         run.that(not (folder.path / "saved").exists(), f"{what}: nothing is saved")
-    main.write_text(text.replace("worker_count = 2", "worker_count = 3"))
+    main.write_text(re.sub("worker_count += 2", "worker_count = 3", text))
     code, output = quorate("plan", "-f", "demo.yaml", "-o", "json")
     told = json.loads(output[output.index("{\n"):output.rindex("}") + 1])
     made = [each["address"] for each in told["changes"] if each["action"] == "create" and "k8s_worker" in each["address"]]
