@@ -126,12 +126,21 @@ async fn import(
         .expect("checking a file does not panic")?;
     let import = Command::new("ctr", work.patience)
         .args(["--namespace", "k8s.io", "images", "import"])
+        .args(local_option(work).await?)
         .arg(archive.under(folder));
     work.tools.run(import).await?;
     // A separate command: the `ctr` of a distribution's containerd cannot label images during the import.
     pin(work, image).await?;
     work.progress.say(format!("imported {image}"));
     Ok(())
+}
+
+/// `--local`, if `ctr` has that option. Without it, version 2.0 and later pass an archive to containerd in small pieces, which takes much longer.
+async fn local_option(work: &Work<'_>) -> Result<Option<&'static str>, ActionError> {
+    const LOCAL: &str = "--local";
+    let help = Command::new("ctr", work.patience).args(["images", "import", "--help"]);
+    let help = work.tools.run(help).await?;
+    Ok(help.text()?.contains(LOCAL).then_some(LOCAL))
 }
 
 /// Pins an image, so that the kubelet keeps it.

@@ -12,7 +12,7 @@ use super::{
     bring_up::healthy,
     cluster::{CONTROL_PLANE, Cluster, HOSTS, NAME, WORKER as SPARE},
 };
-use crate::harness::{judge::voters, stage::Stage};
+use crate::harness::{images::IMPORT, judge::voters, stage::Stage};
 
 const ENDPOINT: &str = "api.live-up.internal:6443";
 
@@ -172,7 +172,7 @@ impl Kubeadm<'_> {
             .context("there is a certificate key")?;
         self.cluster.hosts.run(
             SPARE,
-            "for image in /var/lib/quorate/bundles/*/images/*.tar; do ctr -n k8s.io images import $image >/dev/null; done",
+            &format!("for image in /var/lib/quorate/bundles/*/images/*.tar; do {IMPORT} $image >/dev/null; done"),
         )?;
         let address = self.cluster.hosts.address(SPARE)?;
         self.works(

@@ -13,6 +13,10 @@ use sha2::{Digest, Sha256};
 
 use super::stage::{Stage, finish, said};
 
+/// The command that imports an archive on a host. `--local` is faster, but Debian 12's `ctr` does not have it.
+pub const IMPORT: &str =
+    "ctr -n k8s.io images import $(ctr images import --help | grep -o -m1 -e --local)";
+
 /// Directories of Debian that remain empty, because no container needs their content.
 const EMPTIED: &[&str] = &[
     "boot",

@@ -17,6 +17,7 @@ use crate::{
     harness::{
         bare::Bare,
         foreign::{EMPTY_HOSTS, FIRST_NODE, Foreign, Names, PodNetwork, Shape, link},
+        images::IMPORT,
         judge::{Api, has_nothing_to_do, reach_services},
         kill::{Ended, Place, run_until},
         stage::{Stage, said},
@@ -78,7 +79,7 @@ pub fn create(stage: &mut Stage, system: System) -> Result<()> {
     stage.check_eq("the hosts are prepared", &ended, &Ended::Killed);
     thread::scope(|scope| {
         let hosts = &hosts;
-        let import = |host| hosts.run(host, "ctr -n k8s.io images import /root/cilium.tar");
+        let import = |host| hosts.run(host, &format!("{IMPORT} /root/cilium.tar"));
         let imports = nodes.map(|host| scope.spawn(move || import(host).map(drop)));
         let mut imports = imports.into_iter();
         imports.try_for_each(|one| one.join().expect("it does not panic"))
