@@ -91,6 +91,7 @@ fn run(line: &str, directory: &Path) -> String {
         Some("cat") => {
             let file = words.next().unwrap();
             let text = fs::read_to_string(directory.join(file)).unwrap();
+            let text = text.replace(directory.to_str().unwrap(), "[HOME]");
             return text.lines().map(|line| format!("    {line}\n")).collect();
         }
         other => panic!("a story runs `quorate` or `cat`, not {other:?}"),
