@@ -112,6 +112,8 @@ pub struct SshHosts {
     common: Arc<SshSettings>,
     hosts: BTreeMap<NodeName, Host>,
     restore: Arc<OnceLock<RestoreSource>>,
+    /// Locked while a node exports an image.
+    exporting: Mutex<()>,
 }
 
 /// A host and its channels. A channel is taken out of its slot while it is in use. If a request is cancelled, the channel is dropped and the next
@@ -153,6 +155,7 @@ impl SshHosts {
             common: Arc::new(settings),
             hosts,
             restore: Arc::default(),
+            exporting: Mutex::default(),
         })
     }
 

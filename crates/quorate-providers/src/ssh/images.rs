@@ -17,6 +17,7 @@ use quorate_plan::{
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
+    sync::Mutex,
     time::{Instant, timeout},
 };
 
@@ -58,6 +59,9 @@ pub(crate) struct Way<'a> {
     /// The hosts that are asked for an image that `of` lacks: a pod may never have run there.
     pub(crate) others: Vec<(&'a NodeName, SshAccess)>,
     pub(crate) to: &'a SshAccess,
+    /// Shared by all targets. An export keeps a core of its source busy, and that node may have the cluster's only API server. Several at once
+    /// can delay it until the controller manager and the scheduler lose their leases.
+    pub(crate) exporting: &'a Mutex<()>,
 }
 
 /// The side on which a transfer failed.
@@ -133,6 +137,7 @@ impl SshHosts {
                 from: &from,
                 others: others.collect(),
                 to: &to,
+                exporting: &self.exporting,
             };
             way.bring(images, progress).await?;
             let ids = |node| self.images_in_question(node, ImageQuestion::Ids(images.clone()));
@@ -286,6 +291,7 @@ impl Way<'_> {
                 STALL_MAX.as_secs()
             ),
         };
+        let exporting = self.exporting.lock().await;
         let mut from =
             Process::start(self.control, from, &export_script(image)).map_err(Failed::Source)?;
         drop(from.stdin.take());
@@ -319,7 +325,7 @@ impl Way<'_> {
         }
         // If the export fails, the import fails as well, with a less helpful error. So check the export first.
         from.success("exporting it").await.map_err(Failed::Source)?;
-        drop(stdin);
+        drop((stdin, exporting));
         while let Ok(Some(_)) = timeout(UNPACK_MAX, to.line())
             .await
             .map_err(|_| Failed::Target(stalled()))?
