@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-use super::{bare::Bare, stage::Stage};
+use super::{bare::Bare, images::IMPORT, stage::Stage};
 
 /// The host and node name of the only control-plane node.
 pub const FIRST_NODE: &str = "cp-1";
@@ -288,9 +288,10 @@ impl Foreign {
 
     /// Starts containerd and imports the images. No registry can be reached, so that the bundle's images get the names of the official ones.
     fn start(&self, host: &str, images: &BTreeMap<String, String>) -> Result<()> {
-        let mut script = "sysctl -q -w net.ipv4.ip_forward=1; systemctl enable --now containerd; systemctl enable kubelet
-             for image in /root/images/*.tar; do ctr -n k8s.io images import $image >/dev/null; done; rm -r /root/images\n"
-            .to_owned();
+        let mut script = format!(
+            "sysctl -q -w net.ipv4.ip_forward=1; systemctl enable --now containerd; systemctl enable kubelet
+             for image in /root/images/*.tar; do {IMPORT} $image >/dev/null; done; rm -r /root/images\n"
+        );
         for (own, official) in images {
             script += &format!(
                 "ctr -n k8s.io images tag {own} {official} >/dev/null; ctr -n k8s.io images rm {own} >/dev/null\n"
