@@ -49,7 +49,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     foreseen(stage, hosts, &names)?;
 
     let old = conversion::old_kubeconfig(stage, hosts)?;
-    let load = Load::start_at(&old, None, "quorate-live-old")?;
+    let load = Load::start_light(&old, None, "quorate-live-old")?;
     let before = Before::look(&foreign)?;
     let part = [("conversion by plays, at the old address", load.now())];
 

@@ -67,13 +67,13 @@ fn convert(stage: &mut Stage) -> Result<Round> {
     let file = &cluster_file(stage, hosts, NAME)?;
     trusted(stage, hosts, file)?;
     let old = old_kubeconfig(stage, hosts)?;
-    let at_old = Load::start_at(&old, None, "quorate-live-old")?;
+    let at_old = Load::start_dense(&old, None, "quorate-live-old")?;
     let part_old = ("at the old address", at_old.now());
     let pause = ["convert", "--pause-after", "certificate", "--yes"];
     stage.succeed(&[&pause[..], &["-f", file]].concat())?;
     let mut stages = stages(stage, file)?;
     let new = new_kubeconfig(stage, &old, file)?;
-    let at_new = Load::start_at(&new, Some(balancer(hosts)?), "quorate-live-new")?;
+    let at_new = Load::start_dense(&new, Some(balancer(hosts)?), "quorate-live-new")?;
     let part_new = ("at the new address", at_new.now());
     stage.succeed(&[
         "convert",

@@ -11,7 +11,10 @@ use quorate_drill::timeline::Summary;
 
 use crate::{
     create::kubeadm::IGNORED,
-    harness::{load::Load, stage::Stage},
+    harness::{
+        load::{Load, NAMESPACE},
+        stage::Stage,
+    },
     upgrade::{
         minor::KUBECTL,
         patch::{GAP_TARGET_MS, Patch},
@@ -32,7 +35,7 @@ const IDLE_TARGET_S: f64 = 0.5;
 pub fn run(stage: &mut Stage) -> Result<()> {
     let patch = Patch::staged(stage, NAME, "172.31.105.0/24", 0, NEW)?;
     let old = stage.kubernetes().to_owned();
-    let load = Load::start(&patch.kubeconfig)?;
+    let load = Load::start_dense(&patch.kubeconfig, None, NAMESPACE)?;
     load.warm_up(stage);
 
     let (began, first) = (Instant::now(), load.now());

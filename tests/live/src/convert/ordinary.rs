@@ -116,7 +116,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     volume_is_named(stage, hosts, file)?;
 
     let old = old_kubeconfig(stage, hosts)?;
-    let at_old = Load::start_half(&old, None, "quorate-live-old")?;
+    let at_old = Load::start_light(&old, None, "quorate-live-old")?;
     let before = Before::look(&foreign)?;
     let part_old = [("conversion, at the old address", at_old.now())];
 
@@ -135,7 +135,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.tell(NAME, Happened::ByHand);
     let api = api(stage, hosts, file, NAME)?;
     let new = new_kubeconfig(stage, &old, file)?;
-    let at_new = Load::start_half(&new, Some(balancer), "quorate-live-new")?;
+    let at_new = Load::start_light(&new, Some(balancer), "quorate-live-new")?;
     let part_new = [("conversion, at the new address", at_new.now())];
 
     let convert = [

@@ -48,7 +48,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     )?;
 
     let old = old_kubeconfig(stage, hosts)?;
-    let at_old = Load::start_at(&old, None, "quorate-live-old")?;
+    let at_old = Load::start_light(&old, None, "quorate-live-old")?;
     let before = Before::look(&foreign)?;
     let part_old = [("conversion, at the old address", at_old.now())];
     stage.succeed(&[
@@ -62,7 +62,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     held_by_one(stage, hosts, file, &CONTROL_PLANE[..1], FIRST_NODE)?;
     let api = Api::of(stage, file, Some((&endpoint(NAME), SHARED)))?;
     let new = new_kubeconfig(stage, &old, file)?;
-    let at_new = Load::start_at(&new, Some(shared), "quorate-live-new")?;
+    let at_new = Load::start_light(&new, Some(shared), "quorate-live-new")?;
     let part_new = [("conversion, at the shared address", at_new.now())];
     stage.succeed(&[
         "convert",

@@ -140,7 +140,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         hosts.run(FIRST_NODE, "cat /etc/kubernetes/admin.conf")?,
     )?;
     let before = Before::look(&foreign)?;
-    let at_old = Load::start_at(&old, None, "quorate-live-old")?;
+    let at_old = Load::start_light(&old, None, "quorate-live-old")?;
     let adopts = at_old.now();
 
     repository.go_on()?;
@@ -291,7 +291,7 @@ fn the_guides_way(
             load.finish_unharmed(stage, &parts)?;
         }
         let new = new_kubeconfig(stage, old, file)?;
-        let load = Load::start_at(&new, Some(api_of(lb)), "quorate-live-new")?;
+        let load = Load::start_light(&new, Some(api_of(lb)), "quorate-live-new")?;
         let converts = load.now();
         at_new.replace(Some((load, converts)));
         Ok(())

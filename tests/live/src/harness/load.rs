@@ -73,16 +73,25 @@ impl Load {
         address: Option<SocketAddr>,
         namespace: &'static str,
     ) -> Result<Self> {
-        Self::start_every(PERIOD, kubeconfig, address, namespace)
+        Self::start_every(2 * PERIOD, kubeconfig, address, namespace)
     }
 
-    /// Like [`Self::start_at`], with half as many requests. Two full loads and six hosts saturate two cores, for example.
-    pub fn start_half(
+    /// Like [`Self::start_at`], with half as many requests. Six hosts need most of two cores while nodes join a cluster in conversion.
+    pub fn start_light(
         kubeconfig: &Path,
         address: Option<SocketAddr>,
         namespace: &'static str,
     ) -> Result<Self> {
-        Self::start_every(2 * PERIOD, kubeconfig, address, namespace)
+        Self::start_every(4 * PERIOD, kubeconfig, address, namespace)
+    }
+
+    /// Like [`Self::start_at`], with as many requests as a drill sends, to measure short gaps.
+    pub fn start_dense(
+        kubeconfig: &Path,
+        address: Option<SocketAddr>,
+        namespace: &'static str,
+    ) -> Result<Self> {
+        Self::start_every(PERIOD, kubeconfig, address, namespace)
     }
 
     fn start_every(

@@ -123,7 +123,7 @@ while not os.path.exists("/run/through.stop"):
         told["newFailed"].append(repr(error))
     json.dump(told, open("/run/through.new", "w"))
     os.rename("/run/through.new", "/run/through.json")
-    time.sleep(0.05)
+    time.sleep(0.1)
 "#;
 
 /// Calls the API at the Service's address with the pod's ServiceAccount. A failed request is repeated once.

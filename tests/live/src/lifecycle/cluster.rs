@@ -99,7 +99,7 @@ impl Cluster {
 
     /// Starts a steady load at the endpoint.
     pub fn load(&self, stage: &mut Stage, namespace: &'static str) -> Result<Load> {
-        let load = Load::start_half(&self.api.kubeconfig, None, namespace)?;
+        let load = Load::start_at(&self.api.kubeconfig, None, namespace)?;
         load.warm_up(stage);
         Ok(load)
     }

@@ -89,11 +89,6 @@ impl Cluster {
         Load::start_at(&self.control_plane.api().kubeconfig, None, namespace)
     }
 
-    /// Like [`Self::load`], with half as many requests.
-    pub fn half_load(&self, namespace: &'static str) -> Result<Load> {
-        Load::start_half(&self.control_plane.api().kubeconfig, None, namespace)
-    }
-
     /// Checks that the cluster has exactly the nodes of its file.
     pub fn check(&self, stage: &mut Stage) -> Result<()> {
         self.control_plane.judge(stage, &self.nodes)

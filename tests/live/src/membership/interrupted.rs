@@ -62,8 +62,7 @@ pub fn roll_back(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
 /// Replaces a healthy control-plane node that the seed chooses.
 pub fn replace(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    // The repeated observations of all hosts leave two cores no room for the full load.
-    let load = cluster.half_load("quorate-live-replace-killed")?;
+    let load = cluster.load("quorate-live-replace-killed")?;
     let old = cluster.nodes()[stage.random(cluster.nodes().len())];
     let parts = [("a control-plane node is replaced", load.now())];
     cluster.substitute(stage, old)?;
@@ -74,8 +73,7 @@ pub fn replace(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
 /// Adds two control-plane nodes, and removes the two oldest.
 pub fn resize(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    // Seven hosts and a run that observes them all the time leave two cores no room for the full load.
-    let load = cluster.half_load("quorate-live-resize-killed")?;
+    let load = cluster.load("quorate-live-resize-killed")?;
     let mut parts = vec![("three become five", load.now())];
     cluster.add(stage)?;
     cluster.add(stage)?;

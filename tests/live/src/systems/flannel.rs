@@ -108,7 +108,7 @@ pub fn convert(stage: &mut Stage, system: System) -> Result<()> {
     pinned(stage, hosts, file, &all)?;
 
     let old = conversion::old_kubeconfig(stage, hosts)?;
-    let load = Load::start_half(&old, None, "quorate-live-old")?;
+    let load = Load::start_light(&old, None, "quorate-live-old")?;
     let before = Before::look(&foreign)?;
     let part = [("conversion, at the old address", load.now())];
     let convert = [

@@ -10,7 +10,7 @@ use crate::catalogue::PATCH_PAIR;
 use crate::harness::{
     bare::Bare,
     kill::{Ended, Place, run_until},
-    load::{Load, STREAMS},
+    load::{Load, NAMESPACE, STREAMS},
     stage::{Stage, said},
 };
 
@@ -29,7 +29,7 @@ const PHASES: [(&str, &str); 3] = [
 /// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let patch = Patch::staged(stage, "live-upgrade-patch", "172.31.104.0/24", 1, NEW)?;
-    let load = Load::start(&patch.kubeconfig)?;
+    let load = Load::start_dense(&patch.kubeconfig, None, NAMESPACE)?;
     let mut parts = vec![("backup", load.now())];
     let upgrade = patch.upgrade(stage)?;
     for (phase, title) in PHASES {

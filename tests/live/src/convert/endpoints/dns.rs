@@ -32,7 +32,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let file = &cluster_file(stage, hosts, NAME, "dns")?;
     let old = old_kubeconfig(stage, hosts)?;
     let before = Before::look(foreign)?;
-    let at_old = Load::start_at(&old, None, "quorate-live-old")?;
+    let at_old = Load::start_light(&old, None, "quorate-live-old")?;
     let part = [("conversion, at the old address", at_old.now())];
     let accepted = [
         "convert",

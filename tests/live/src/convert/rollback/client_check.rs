@@ -43,7 +43,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         &format!("umask 077; cat >/root/legacy.conf <<'END'\n{admin}END\n{HOLD}"),
     )?;
 
-    let at_old = Load::start_at(old, None, "quorate-live-old")?;
+    let at_old = Load::start_light(old, None, "quorate-live-old")?;
     let before = Before::look(foreign)?;
     let was = kept(foreign)?;
     let there = at_old.now();
@@ -56,7 +56,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         file,
     ])?;
     let new = new_kubeconfig(stage, old, file)?;
-    let at_new = Load::start_at(&new, Some(balancer(hosts)?), "quorate-live-new")?;
+    let at_new = Load::start_light(&new, Some(balancer(hosts)?), "quorate-live-new")?;
     let part_new = [("switched to the endpoint, at the new address", at_new.now())];
     // A run that has changed something waits 90 s for clients to leave, as in `convert-odd`. The run after a pause is refused immediately.
     stage.succeed(&[

@@ -39,6 +39,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     at_old.finish_unharmed(stage, &part_old)?;
     let load = Load::start_at(new, Some(balancer), "quorate-live-retire")?;
     let parts = [("the old address retires", load.now())];
+    load.warm_up(stage);
     retires(stage, foreign, file, old)?;
     load.finish_unharmed(stage, &parts)?;
     power_comes_back(stage, foreign, old, |stage| {
@@ -50,6 +51,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
     let load = Load::start_at(new, Some(balancer), "quorate-live-keep")?;
     let parts = [("the old address is kept again", load.now())];
+    load.warm_up(stage);
     stage.succeed(&keep(file))?;
     stage.check("rolled back, all clients are accepted", comes(stage, old));
     let left = hosts.run(
