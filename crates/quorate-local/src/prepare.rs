@@ -192,7 +192,7 @@ fn usable_resolvers(text: &str) -> String {
 }
 
 /// Allows only key authentication and many parallel connections: with the default, sshd drops some of ten simultaneous
-/// ones.
+/// ones. The clients' default cipher would take several times as long to copy a bundle as those that processors accelerate.
 const SSHD: &str = "\
 HostKey /etc/ssh/ssh_host_ed25519_key
 PermitRootLogin prohibit-password
@@ -200,6 +200,7 @@ PasswordAuthentication no
 UseDNS no
 MaxStartups 100:30:200
 MaxSessions 100
+Ciphers aes128-gcm@openssh.com,aes256-gcm@openssh.com
 ";
 
 const UNIT: &str = "\
