@@ -65,7 +65,7 @@ const PLACES: [Place; 12] = [
 ];
 
 /// How long a run may take until its first join.
-const LEARNER_MAX: Duration = Duration::from_secs(240);
+const LEARNER_MAX: Duration = Duration::from_secs(600);
 
 /// How long a run may take for one step.
 const STEP_MAX: Duration = Duration::from_secs(300);

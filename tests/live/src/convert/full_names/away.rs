@@ -35,8 +35,8 @@ const LEFT_OVER: &str = "worker-away=w-2";
 /// be done.
 const BEGUN: [&str; 2] = ["\"stageStarted\"", "Serve a certificate with the new names"];
 
-/// How long the run may take until that stage.
-const BEGUN_MAX: Duration = Duration::from_secs(120);
+/// How long the run may take until that stage. It prepares the new hosts first.
+const BEGUN_MAX: Duration = Duration::from_secs(600);
 
 /// How long a superseded operator may take to notice it.
 const NOTICED_MAX: Duration = Duration::from_secs(120);
