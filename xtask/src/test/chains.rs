@@ -37,7 +37,10 @@ impl Test<'_> {
             let outcomes = self.until_a_failure(&left, &variables)?;
             // The journals of all these scenarios are checked together, at the end.
             let is_sound = outcomes.last().is_some_and(|cleanup| cleanup.failed == 0);
+            let all_passed = outcomes.iter().all(|outcome| outcome.failed == 0);
             for outcome in &outcomes {
+                // After a failure, the chain's own time may lack the creation of its cluster.
+                let is_sound = is_sound && (all_passed || outcome.scenario.is_some());
                 self.count(&left, outcome, is_sound)?;
             }
             left.scenarios.drain(..outcomes.len() - 1);
