@@ -155,14 +155,19 @@ pub(crate) async fn considered<H: Hosts, I: Infra>(
     }
 }
 
-/// Whether the quorum may only seem too small, because members responded before and after an election. A host completes the move of the leadership
+/// Whether a voter may only seem unhealthy, because members responded before and after an election. A host completes the move of the leadership
 /// that a killed command has begun.
-fn is_amid_election(planning: &Planning, seen: &Observation) -> bool {
-    let is_quorum = |refusal: &Refusal| matches!(refusal, Refusal::WouldLoseQuorum { .. });
+pub(crate) fn is_amid_election(planning: &Planning, seen: &Observation) -> bool {
+    let needs_voters = |refusal: &Refusal| {
+        matches!(
+            refusal,
+            Refusal::WouldLoseQuorum { .. } | Refusal::UpgradeBlocked { .. }
+        )
+    };
     let views = seen.etcd.values();
     let views = views.filter_map(|view| view.get().ok()?.as_ref());
     let leaders: BTreeSet<_> = views.map(|view| view.leader).collect();
-    leaders.len() > 1 && planning.refused.iter().any(is_quorum)
+    leaders.len() > 1 && planning.refused.iter().any(needs_voters)
 }
 
 /// Returns what the planning waits for, if it contains nothing else.

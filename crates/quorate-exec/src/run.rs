@@ -499,6 +499,7 @@ fn may_pass(refusal: &Refusal) -> bool {
         refusal.code(),
         RefusalCode::Missing
             | RefusalCode::WouldLoseQuorum
+            | RefusalCode::UpgradeBlocked
             | RefusalCode::EndpointSilent
             | RefusalCode::EndpointHairpin
             | RefusalCode::EndpointRecords

@@ -1,6 +1,7 @@
 //! Tests the runner with fake hosts that only record what was done to them. Time is virtual.
 
 mod acting;
+mod election;
 mod fencing;
 mod overloaded;
 mod stopping;
