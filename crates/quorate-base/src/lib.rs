@@ -5,6 +5,7 @@
 //! - [`lock`] locks files.
 //! - [`releases`] has everything that depends on the version of Kubernetes or etcd.
 //! - [`sha256`] computes digests.
+//! - [`timeouts`] lengthens time limits for slow hosts.
 //! - [`utc`] reads the clock, and converts times to text and back.
 
 pub mod escape;
@@ -12,4 +13,5 @@ pub mod file;
 pub mod lock;
 pub mod releases;
 pub mod sha256;
+pub mod timeouts;
 pub mod utc;

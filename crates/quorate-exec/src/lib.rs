@@ -26,7 +26,7 @@ mod write_hold;
 
 pub use image_supply::check_images;
 pub use journal::{Journal, JournalError, Recorder};
-pub use observe::{consider, etcd_devices, look_for, observe};
+pub use observe::{consider, etcd_devices, look_for, observe, observe_patiently};
 pub use run::run;
 pub use seam::{Environment, HostError, Hosts, Infra, InfraError, Look, Ticket};
 pub use settle::settle;

@@ -8,8 +8,10 @@ use std::{
 };
 
 use futures_util::future::join;
+use quorate_base::timeouts::scaled;
 use quorate_plan::{
     Intent, Missing, NodeName, Observation, Plan, Planning, Refusal, Seen,
+    assessment::{Health, assess},
     kubeadm::dns_address,
     lint,
     observation::{HostFacts, HostReport, InfraView, Look, Power, Sightings, Target},
@@ -59,6 +61,21 @@ pub async fn observe<H: Hosts, I: Infra>(
     intent: &Intent,
 ) -> Observation {
     TimedObservation::look(world, intent).await.now().clone()
+}
+
+/// Like [`observe`], for a verdict. If a slow cluster does not look healthy, it is observed once more, with the hosts' longer time limits.
+pub async fn observe_patiently<H: Hosts, I: Infra>(
+    world: &Environment<H, I>,
+    intent: &Intent,
+) -> Observation {
+    let began = Instant::now();
+    let seen = observe(world, intent).await;
+    if overload::gets_longer_limits(&seen, began.elapsed())
+        && assess(intent, &seen).health != Health::Healthy
+    {
+        return observe(world, intent).await;
+    }
+    seen
 }
 
 /// How long to wait for booting or unresponsive hosts before the first action.
@@ -140,14 +157,14 @@ pub(crate) async fn considered<H: Hosts, I: Infra>(
                 Some(_) | None => return (seen.clone(), planning),
             },
         };
-        if since.elapsed() >= at_most {
+        if since.elapsed() >= scaled(at_most) {
             return (seen.clone(), planning);
         }
         let news = told
             .as_ref()
             .is_none_or(|(before, at)| *before != for_what || at.elapsed() >= pace::EXCUSE_EVERY);
         if news && began.elapsed() >= pace::NEWS_AFTER {
-            tell(&for_what, at_most);
+            tell(&for_what, scaled(at_most));
             told = Some((for_what, Instant::now()));
         }
         sleep(pause).await;
@@ -448,15 +465,13 @@ async fn report<H: Hosts>(
         }),
         Some(Power::Off) => held("switched off"),
         Some(Power::Frozen) => held("frozen"),
-        Some(Power::Running) | None => {
-            timeout(LOOK_MAX, hosts.report(node))
-                .await
-                .unwrap_or_else(|_| {
-                    Seen::Unknown(Missing::not_yet(
-                        format!("host {node}"),
-                        format!("no answer within {} s", LOOK_MAX.as_secs()),
-                    ))
-                })
-        }
+        Some(Power::Running) | None => timeout(scaled(LOOK_MAX), hosts.report(node))
+            .await
+            .unwrap_or_else(|_| {
+                Seen::Unknown(Missing::not_yet(
+                    format!("host {node}"),
+                    format!("no answer within {} s", scaled(LOOK_MAX).as_secs()),
+                ))
+            }),
     }
 }

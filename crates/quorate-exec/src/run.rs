@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::escape;
+use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{
     Event, Goal, Intent, Observation, Operator, Place, Plan, Planning, Quorum, Refusal, Stage,
     Step,
@@ -358,7 +358,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                 // An overloaded API server responds, but is unready because its own check of etcd times out.
                 overload.note(seen, began.elapsed());
             }
-            let patience = overload.patience(usual);
+            let patience = scaled(overload.patience(usual));
             if since.elapsed() >= patience || self.stop.asked() >= Stop::BeforeNextEffect {
                 return Err(ended(hold));
             }

@@ -36,6 +36,12 @@ pub trait Hosts {
     /// Reads all facts of a host in one round trip. The implementation sets the time limit.
     async fn report(&self, on: &NodeName) -> Seen<HostReport>;
 
+    /// Reads the recent logs of a host's components, by name and without secrets.
+    ///
+    /// # Errors
+    /// If the host does not respond.
+    async fn logs(&self, on: &NodeName) -> Result<BTreeMap<String, String>, HostError>;
+
     /// Returns the images that the question asks for, each with the cause or its ID. The implementation sets the time limit.
     async fn ask_about_images(
         &self,

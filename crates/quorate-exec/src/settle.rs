@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_base::timeouts::scaled;
 use quorate_plan::{
     Goal, Intent, Missing, NodeName, Observation, Refusal,
-    assessment::{BACKUPS, Health, Problem, assess},
+    assessment::{Health, Problem, ProblemKind, assess},
 };
 use tokio::time::{Instant, sleep};
 
@@ -37,7 +38,7 @@ pub async fn settle<H: Hosts, I: Infra>(
         let Some(reason) = awaited(intent, &seen, &lost) else {
             return seen;
         };
-        if began.elapsed() > HEALTHY_MAX {
+        if began.elapsed() > scaled(HEALTHY_MAX) {
             return seen;
         }
         if reason != reported {
@@ -54,7 +55,7 @@ fn awaited(intent: &Intent, seen: &Observation, lost: &[&NodeName]) -> Option<St
     let mut excused = skipped_workers(intent, seen);
     excused.extend(lost.iter().filter_map(|node| seen.host(node).err()));
     let may_pass =
-        |one: &&Problem| !one.is_permanent() && !follows_from_loss(one, lost, intent, seen);
+        |one: &&Problem| !one.code.is_permanent() && !follows_from_loss(one, lost, intent, seen);
     if let Some(problem) = assessment.problems.iter().find(may_pass) {
         return Some(format!("{}: {}", problem.on, problem.what));
     }
@@ -68,8 +69,10 @@ fn awaited(intent: &Intent, seen: &Observation, lost: &[&NodeName]) -> Option<St
 /// Whether the only problem besides backups is that all pods of the cluster DNS run on one node.
 pub(crate) fn only_dns_is_on_one_node(intent: &Intent, seen: &Observation) -> bool {
     let mut assessment = assess(intent, seen);
-    assessment.problems.retain(|one| one.on != BACKUPS);
-    matches!(&assessment.problems[..], [one] if one.is_dns_on_one_node())
+    assessment
+        .problems
+        .retain(|one| one.code != ProblemKind::Backups);
+    matches!(&assessment.problems[..], [one] if one.code == ProblemKind::DnsOnOneNode)
         && assessment.unknown.is_empty()
 }
 

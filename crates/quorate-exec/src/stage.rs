@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::escape;
+use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{
     Ensure, Event, Evidence, HostState, InfraState, NodeName, Place, Refusal, Request, Stage,
     Status, Step, event::Verdict, refusal::RefusalCode,
@@ -145,7 +145,10 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         }
         self.run.acted.set(true);
         let failure = match self.try_again(step) {
-            Ok(()) => match self.satisfy(step, begun + step.ensure.limit()).await {
+            Ok(()) => match self
+                .satisfy(step, begun + scaled(step.ensure.limit()))
+                .await
+            {
                 Ok(evidence) => {
                     self.is_satisfied(step, evidence, begun);
                     return Ok(());
@@ -275,7 +278,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         let mut pause = pace::LOOK_PAUSE_MIN;
         let silence_max = match what {
             // It is expected to be away, for as long as it takes to boot.
-            HostState::Rebooted(_) => step.ensure.limit(),
+            HostState::Rebooted(_) => scaled(step.ensure.limit()),
             _ => pace::SILENCE_MAX,
         };
         // The time since when the host is unresponsive. A single lost connection does not end even a long step.
@@ -293,7 +296,8 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             let question = timeout_at(deadline + pace::ANSWER_GRACE, question);
             // An unresponsive host may delay the response for long, so a stop request ends the wait. If the host does execute the request, it
             // completes it.
-            let asked = if silent.is_some() {
+            // A drain may wait for a disruption budget. It is the only action that a host ends when the operator disconnects.
+            let asked = if silent.is_some() || matches!(what, HostState::Drained(_)) {
                 self.unless_left(question).await?
             } else {
                 question.await
@@ -436,7 +440,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 Err(seen) => seen,
             };
             if Instant::now() >= deadline {
-                let within = step.ensure.limit().min(pace::SHOWS_WITHIN);
+                let within = scaled(step.ensure.limit()).min(pace::SHOWS_WITHIN);
                 return Err(Failure::Failed(late(step, within, &seen)));
             }
             if Instant::now() >= tells {
@@ -530,7 +534,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
     }
 
     pub(crate) fn late(&self, step: &Step, seen: &str) -> String {
-        late(step, step.ensure.limit(), seen)
+        late(step, scaled(step.ensure.limit()), seen)
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_base::escape;
+use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{Evidence, InfraState, Refusal, Step, permit_infra, refusal::RefusalCode};
 use tokio::time::{Instant, timeout_at};
 
@@ -80,7 +80,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
         what: &InfraState,
         deadline: Instant,
     ) -> Result<Evidence, Failure> {
-        let began = deadline - step.ensure.limit();
+        let began = deadline - scaled(step.ensure.limit());
         let mut told: Option<(String, Instant)> = None;
         loop {
             let seen = match self.status(step).evidence() {
@@ -97,7 +97,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 let line = format!(
                     "{seen}, for {} s of at most {}",
                     began.elapsed().as_secs(),
-                    step.ensure.limit().as_secs()
+                    scaled(step.ensure.limit()).as_secs()
                 );
                 self.progress(step, &line);
                 told = Some((seen, Instant::now()));

@@ -124,7 +124,7 @@ impl Command {
             program: program.into(),
             args: Vec::new(),
             env: Vec::new(),
-            within,
+            within: quorate_base::timeouts::scaled(within),
             output_bytes_max: OUTPUT_BYTES_MAX,
         }
     }

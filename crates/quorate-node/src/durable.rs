@@ -73,8 +73,13 @@ pub(crate) fn write_if_different(path: &Path, bytes: &[u8], mode: u32) -> Result
     Ok(true)
 }
 
-/// Renames a file and syncs its folder.
+/// Renames a file or folder durably. A file is synced first, because kubeadm does not do that.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
+    if from.symlink_metadata().is_ok_and(|about| about.is_file()) {
+        File::open(from)
+            .and_then(|file| file.sync_all())
+            .map_err(FileError::new("sync", from))?;
+    }
     file::rename(from, to).map_err(FileError::new("move into place", to))
 }
 
@@ -171,6 +176,14 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, F
         let place = shown::place(err.line() as u64, err.column() as u64);
         FileError::senseless(path, format!("it is not the expected JSON{place}"))
     })
+}
+
+/// Like [`read_json`], for a file that Quorate can write again. An empty one counts as missing.
+pub(crate) fn read_derived_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
+    match fs::metadata(path) {
+        Ok(about) if about.is_file() && about.len() == 0 => Ok(None),
+        Ok(_) | Err(_) => read_json(path),
+    }
 }
 
 /// Stores a value as JSON that only root can read.

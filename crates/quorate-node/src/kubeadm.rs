@@ -173,12 +173,8 @@ impl<'a> Kubeadm<'a> {
             .arg(self.config.path())
     }
 
-    /// The static pod manifests that a phase would write, by name without `.yaml`. If kubeadm wrote them directly into the kubelet's folder, the pods
-    /// would start before Quorate has checked and changed the manifests.
-    pub(crate) async fn manifests(
-        &self,
-        phase: &[&str],
-    ) -> Result<BTreeMap<String, String>, ActionError> {
+    /// A folder with the files that a phase would write.
+    pub(crate) async fn dry_run(&self, phase: &[&str]) -> Result<Private, ActionError> {
         let folder = Private::folder(self.paths, "manifests")?;
         let mut render = self
             .command(phase)
@@ -190,6 +186,16 @@ impl<'a> Kubeadm<'a> {
             }
         }
         self.tools.run(render).await?;
+        Ok(folder)
+    }
+
+    /// The static pod manifests that a phase would write, by name without `.yaml`. If kubeadm wrote them directly into the kubelet's folder, the pods
+    /// would start before Quorate has checked and changed the manifests.
+    pub(crate) async fn manifests(
+        &self,
+        phase: &[&str],
+    ) -> Result<BTreeMap<String, String>, ActionError> {
+        let folder = self.dry_run(phase).await?;
         let mut found = BTreeMap::new();
         let entries = std::fs::read_dir(folder.path())
             .map_err(durable::FileError::new("read", folder.path()))?;

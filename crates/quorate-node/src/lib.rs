@@ -34,6 +34,7 @@ mod kubeadm;
 #[allow(dead_code, reason = "other tests use the rest of it")]
 mod lab;
 mod links;
+mod logs;
 mod mounts;
 mod netlink;
 mod off_host;

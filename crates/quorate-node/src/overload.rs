@@ -2,12 +2,15 @@
 //!
 //! The first observation of a session has the normal time limits. If etcd or the API server is slow while etcd has a leader, the following ones
 //! have longer limits. That costs nothing once responses are fast again. A member that hangs or has lost its quorum never causes longer limits.
+//! A host whose systemd, containerd or files are slow gets them too, and repeats that observation.
 
 use std::{
     future::Future,
     sync::Mutex,
     time::{Duration, Instant},
 };
+
+use quorate_base::timeouts::scaled;
 
 /// Time limit for a response from another process. Normal responses take milliseconds.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
@@ -29,7 +32,12 @@ pub(crate) fn extra() -> Duration {
 
 /// [`PATIENCE`], or more in an observation of an overloaded control plane.
 pub(crate) fn patience() -> Duration {
-    PATIENCE + extra()
+    limit(PATIENCE)
+}
+
+/// A usual time limit of an observation, with everything that lengthens it now.
+pub(crate) fn limit(usual: Duration) -> Duration {
+    scaled(usual + extra())
 }
 
 /// When this host's control plane was last found to be slow.
@@ -47,6 +55,11 @@ impl Overload {
         let lasts = slow_at.is_some_and(|at| now.saturating_duration_since(at) < LASTS);
         let extra = if lasts { EXTENSION } else { Duration::ZERO };
         EXTRA.scope(extra, look)
+    }
+
+    /// Records that the host itself has missed a time limit.
+    pub(crate) fn note_slow_host(&self, now: Instant) {
+        *self.0.lock().expect("the mutex is not poisoned") = Some(now);
     }
 
     /// Records how long etcd and the API server took. `has_leader` is `None` if no etcd member responded.

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::timeouts::scaled;
 use quorate_plan::{
     Claim, Fence, HostState, NodeName, Refusal, Request, Seen, Spec, admit,
     observation::{Fencing, HostReport, Look},
@@ -95,6 +96,9 @@ impl Session {
                 );
                 Ok(Answer::Report(Box::new(Box::pin(looking).await)))
             }
+            Call::Logs => Ok(Answer::Logs(
+                Box::pin(crate::logs::recent(&self.paths)).await,
+            )),
             Call::Images(question) => Box::pin(crate::registries::answer(&self.paths, *question))
                 .await
                 .map(Answer::Images),
@@ -307,7 +311,7 @@ impl Session {
             Ok(some) => some,
             Err(missing) => vec![Difference(missing.to_string())],
         };
-        let patience = Duration::from_secs(admitted.ensure.profile().limit_s);
+        let patience = scaled(Duration::from_secs(admitted.ensure.profile().limit_s));
         let mut work = Work {
             paths: &self.paths,
             node: &node,

@@ -3,7 +3,7 @@
 //!
 //! keepalived comes from the distribution, but runs in a separate unit with a separate configuration: other uses of it on this host are not affected.
 //! Once a second it opens a connection to the local load balancer, and releases the address if that fails. A unit loads the rules at boot, before the
-//! network starts.
+//! network starts. A watchdog loads them again after a firewall has deleted them.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -25,6 +25,7 @@ pub(crate) const TABLE: &str = "quorate-shared-address";
 pub(crate) const RULES_UNIT: &str = "quorate-shared-address.service";
 pub(crate) const RULES: &str = "shared-address.nft";
 pub(crate) const UNIT: &str = "quorate-keepalived.service";
+pub(crate) const WATCHDOG: &str = "quorate-shared-address-watchdog.service";
 pub(crate) const BALANCER_UNIT: &str = "quorate-lb.service";
 pub(crate) const NOTE: &str = "shared-address.json";
 pub(crate) const CONFIG: &str = "/etc/quorate/keepalived.conf";
@@ -48,7 +49,7 @@ pub(crate) struct Note {
 /// The state of the shared address on this host.
 pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
     let keepalived = installed(paths, "keepalived");
-    let Some(note) = durable::read_json::<Note>(&paths.state(NOTE))? else {
+    let Some(note) = durable::read_derived_json::<Note>(&paths.state(NOTE))? else {
         return Ok(Sharing {
             keepalived,
             share: None,
@@ -59,6 +60,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
         share: Some(Share {
             intact: intact(paths, &note)?,
             redirects: packets::has_table(TABLE)?,
+            lacks_watchdog: durable::read_text(&paths.unit(WATCHDOG))? != Some(watchdog()),
             active: false,
             holds: interfaces::addresses().contains(&note.address),
             address: note.address,
@@ -71,7 +73,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
 /// The name of this fact in messages about missing facts.
 pub(crate) const WHAT: &str = "this host's configuration of the shared address";
 
-/// Adds the state of keepalived's unit from systemd.
+/// Adds the state of the units from systemd.
 pub(crate) fn with_unit(
     sharing: Seen<Sharing>,
     units: &Seen<BTreeMap<String, Unit>>,
@@ -88,6 +90,9 @@ pub(crate) fn with_unit(
             sharing.map(|mut sharing| {
                 if let Some(share) = &mut sharing.share {
                     share.active = active;
+                    share.lacks_watchdog |= !units
+                        .get("quorate-shared-address-watchdog")
+                        .is_some_and(|unit| unit.active && unit.enabled);
                 }
                 sharing
             })
@@ -105,6 +110,15 @@ pub(crate) fn files(paths: &Paths, note: &Note) -> [(std::path::PathBuf, String,
         (paths.at(CONFIG), config(note), 0o644),
         (paths.unit(UNIT), unit(), 0o644),
     ]
+}
+
+/// The paths of [`files`], if this host shares the address.
+pub(crate) fn needed_files(paths: &Paths) -> Vec<String> {
+    let note = durable::read_derived_json::<Note>(&paths.state(NOTE))
+        .ok()
+        .flatten();
+    let files = note.iter().flat_map(|note| files(&Paths::host(), note));
+    files.map(|(path, ..)| path.display().to_string()).collect()
 }
 
 fn intact(paths: &Paths, note: &Note) -> Result<bool, FileError> {
@@ -195,6 +209,24 @@ fn rules_unit() -> String {
     let description =
         "What comes for the shared address of this cluster's API goes to the balancer here";
     packets::unit(description, RULES, TABLE)
+}
+
+/// The unit that loads the rules again. It is not among [`files`], because the hosts of earlier releases are intact without it. keepalived's own
+/// check is not used for this: if `nft` failed on all hosts, none would hold the address.
+pub(crate) fn watchdog() -> String {
+    format!(
+        "# Written by Quorate; changes are overwritten.\n\
+         [Unit]\n\
+         Description=Restores the redirection of the shared address after a firewall reload\n\
+         After={RULES_UNIT}\n\
+         PartOf={UNIT}\n\n\
+         [Service]\n\
+         ExecStart=/bin/sh -c 'while :; do nft list table ip {TABLE} 2>/dev/null | grep -q redirect || nft -f /var/lib/quorate/{RULES}; sleep 2; done'\n\
+         LimitCORE=0\n\
+         Restart=always\n\n\
+         [Install]\n\
+         WantedBy={UNIT}\n"
+    )
 }
 
 fn unit() -> String {

@@ -112,6 +112,7 @@ fn keepalived_runs_by_its_units_account() {
         port: 6443,
         peers: BTreeMap::new(),
         intact: true,
+        lacks_watchdog: false,
         active: false,
         redirects: true,
         holds: true,

@@ -57,7 +57,7 @@ pub(crate) fn place_in_yaml(err: &serde_saphyr::Error) -> String {
 
 /// Replaces the secret part of bootstrap tokens, which tools sometimes print in errors. A token has six characters, a dot and sixteen characters, all
 /// from a-z and 0-9.
-fn without_tokens(text: String) -> String {
+pub(crate) fn without_tokens(text: String) -> String {
     const ID: usize = 6;
     const SECRET: usize = 16;
     let bytes = text.as_bytes();

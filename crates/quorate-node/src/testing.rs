@@ -138,6 +138,9 @@ pub(crate) fn ready_api() -> ApiView {
     }
     ApiView {
         served_not_after: None,
+        forbids_admin: false,
+        unreachable_webhooks: untold(),
+        absent_objects: untold(),
         readyz: Readyz {
             ready: true,
             status: 200,

@@ -23,13 +23,13 @@ pub const KUBERNETES: Ca = Ca {
     key: "pki/ca.key",
 };
 
-const ETCD: Ca = Ca {
+pub(crate) const ETCD: Ca = Ca {
     name: "etcd",
     certificate: "pki/etcd/ca.crt",
     key: "pki/etcd/ca.key",
 };
 
-const FRONT_PROXY: Ca = Ca {
+pub(crate) const FRONT_PROXY: Ca = Ca {
     name: "front-proxy",
     certificate: "pki/front-proxy-ca.crt",
     key: "pki/front-proxy-ca.key",

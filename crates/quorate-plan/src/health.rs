@@ -64,7 +64,8 @@ impl Goal {
             }
         }
         let quorum = Quorum::of(seen)?.ok_or_else(|| Missing::not_looked("a running etcd"))?;
-        let member = member_of(intent, &quorum, &node);
+        let moved = moved_member(intent, &quorum, &node).filter(|_| with.is_none());
+        let member = member_of(intent, &quorum, &node).or(moved);
         let mut uid = None;
         if with.is_none() && intent.spec.workers.contains_key(&node) {
             let api = seen.api()?;
@@ -297,6 +298,20 @@ pub fn member_of(intent: &Intent, quorum: &Quorum, node: &NodeName) -> Option<Me
     }
 }
 
+/// The voter of a control-plane node whose address has changed: it has the node's name, and an address that no machine has.
+pub fn moved_member(intent: &Intent, quorum: &Quorum, node: &NodeName) -> Option<MemberId> {
+    if !intent.spec.control_plane.contains_key(node) || member_of(intent, quorum, node).is_some() {
+        return None;
+    }
+    let (id, member) = quorum
+        .voters()
+        .find(|(_, member)| member.name == node.as_str())?;
+    let mut urls = intent
+        .machines()
+        .map(|(_, machine, _)| format!("https://{}:2380", machine.address));
+    (!urls.any(|url| member.peer_urls.contains(&url))).then_some(*id)
+}
+
 fn sickness(seen: &Observation, node: &NodeName) -> String {
     match seen.etcd_at(node) {
         Ok(Some(view)) if view.leader.is_none() => "it responds and has no leader".into(),
@@ -367,7 +382,7 @@ pub(crate) fn host_account(seen: &Observation, node: &NodeName) -> Account {
 }
 
 /// Only the leader is in contact with all members. If the leader dies, another member takes over within a second.
-fn peers_account(seen: &Observation, quorum: &Quorum, id: MemberId) -> Account {
+pub(crate) fn peers_account(seen: &Observation, quorum: &Quorum, id: MemberId) -> Account {
     let mut received = Vec::new();
     let mut unheard = Vec::new();
     for (node, view) in &seen.etcd {
@@ -392,7 +407,7 @@ fn peers_account(seen: &Observation, quorum: &Quorum, id: MemberId) -> Account {
     }
 }
 
-fn kubelet_account(seen: &Observation, node: &NodeName) -> Account {
+pub(crate) fn kubelet_account(seen: &Observation, node: &NodeName) -> Account {
     let nodes = match seen.api() {
         Ok(Some(api)) => api.nodes.get(),
         Ok(None) => return Account::Unknown("no API is available to check its lease".into()),

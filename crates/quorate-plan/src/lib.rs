@@ -36,6 +36,7 @@ pub mod lint;
 pub mod manifest;
 pub mod name;
 pub mod next;
+pub mod next_boot;
 pub mod observation;
 mod peer_observations;
 pub mod plan;

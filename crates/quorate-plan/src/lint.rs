@@ -385,6 +385,11 @@ impl<'a> Reader<'a> {
             | HostState::PeerProxyRecorded(_)
             | HostState::UpgradeFinished(_)
             | HostState::BackupArchived(_)
+            | HostState::AdminAuthorized(_)
+            | HostState::FilesRestored(_)
+            | HostState::KubeletCredentials(_)
+            | HostState::SingleHolder(_)
+            | HostState::UnitsStarted(_)
             | HostState::OldAddress(_) => {}
         }
     }

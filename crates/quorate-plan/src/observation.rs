@@ -7,6 +7,7 @@
 
 mod balancer;
 mod bootstrap;
+mod broken_file;
 mod cluster;
 mod components;
 mod conversion;
@@ -17,11 +18,13 @@ mod infra;
 mod kubelet;
 mod maintenance;
 mod manifest_fault;
+mod objects;
 mod old_address;
 mod pki;
 mod restore;
 mod sharing;
 mod static_pods;
+mod stray;
 mod volume;
 
 use std::{
@@ -46,6 +49,7 @@ pub use crate::{
 };
 pub use balancer::Balancer;
 pub use bootstrap::Bootstrap;
+pub use broken_file::{BrokenFile, FileFault, FileKind};
 pub use cluster::{ApiView, ClusterDns, EtcdView, Member, Node, Workload, alarm_of};
 pub use components::{Components, Package, Unit};
 pub use conversion::{
@@ -59,6 +63,7 @@ pub use infra::{InfraView, MachineKind, Power, Target};
 pub use kubelet::{Arguments, Kubelet};
 pub use maintenance::{Maintenance, UpgradePart, UpgradeRecord};
 pub use manifest_fault::ManifestFault;
+pub use objects::Owner;
 pub use old_address::{OldAddress, OldAddressRule};
 pub use pki::{Certificate, Pki};
 pub use sharing::{Share, Sharing};
@@ -228,7 +233,7 @@ impl Observation {
         }
     }
 
-    /// Adds the report of one host.
+    /// Adds the report of one host. What a [stray member](Self::stray_cluster) reports about its cluster becomes unknown.
     pub fn record(&mut self, node: &NodeName, report: Seen<HostReport>) {
         match report {
             Seen::Known { value, age } => {
@@ -241,6 +246,7 @@ impl Observation {
                 );
                 self.etcd.insert(node.clone(), on(node, value.etcd));
                 self.api.insert(node.clone(), on(node, value.api));
+                self.disregard_strays();
             }
             Seen::Unknown(missing) => {
                 self.hosts
@@ -332,8 +338,14 @@ pub struct HostFacts {
     pub rendered: Seen<Option<DryRun>>,
     /// Kubeconfigs in `/etc/kubernetes` by file name, with the server that each points to.
     pub kubeconfigs: Seen<BTreeMap<String, String>>,
+    /// Files that the node needs at its next boot and cannot use, by path.
+    #[serde(default = "BrokenFile::none")]
+    pub broken_files: Seen<BTreeMap<String, BrokenFile>>,
     /// etcd's data on this host.
     pub etcd_data: Seen<EtcdData>,
+    /// Its etcd answers no client, and its metrics show that it runs without a leader. A member that starts without a quorum looks like this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub etcd_lacks_leader: bool,
     /// Free space on the file system that has etcd's data, in bytes. `None`: the folder does not exist, or this was not observed.
     #[serde(default = "not_asked")]
     pub etcd_free_bytes: Seen<Option<u64>>,
@@ -508,7 +520,9 @@ impl HostFacts {
             manifest_faults: no_faults(),
             rendered: Seen::now(None),
             kubeconfigs: Seen::now(BTreeMap::new()),
+            broken_files: BrokenFile::none(),
             etcd_data: Seen::now(EtcdData::default()),
+            etcd_lacks_leader: false,
             etcd_free_bytes: Seen::now(None),
             held_mounts: Seen::now(BTreeMap::new()),
             etcd_volume: Seen::now(None),

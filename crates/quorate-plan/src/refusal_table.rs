@@ -584,6 +584,24 @@ macro_rules! refusal_table {
         node: NodeName,
     } => "{node} cannot be reached from this machine, and its pods may still run: switch it off";
 
+    /// A node that is to restart lacks something that it needs for that.
+    WouldNotStart = "would-not-start", accepted {
+        /// The node.
+        node: NodeName,
+        /// What it lacks.
+        faults: BTreeSet<String>,
+    } => "{node} would not start again: {}; `quorate status` names the remedy", list(faults);
+
+    /// An admission webhook may reject the pods that replace those of a drained node.
+    WebhookUnreachable = "webhook-unreachable", accepted {
+        /// The node that is to be drained.
+        node: NodeName,
+        /// The webhook's name.
+        webhook: String,
+        /// Why it cannot be called.
+        why: String,
+    } => "the pods of {node} may not start elsewhere, because the admission webhook {webhook} cannot be called: {why}";
+
     /// A node cannot be upgraded as it is.
     UpgradeBlocked = "upgrade-blocked" {
         /// The node.

@@ -151,6 +151,13 @@ impl std::fmt::Display for Missing {
             Why::Unreadable { detail } => {
                 write!(f, "{} returned an unexpected answer: {detail}", self.what)
             }
+            Why::Stray { cluster } => {
+                write!(
+                    f,
+                    "{} belongs to the stray etcd cluster {cluster}",
+                    self.what
+                )
+            }
             Why::TooOld { age, age_max } => {
                 write!(
                     f,
@@ -186,6 +193,11 @@ pub enum Why {
     Unreadable {
         /// One line, escaped and limited in length.
         detail: String,
+    },
+    /// It responded, but for another etcd cluster than that of most hosts.
+    Stray {
+        /// The ID of that cluster, as hex.
+        cluster: String,
     },
     /// It was observed, but too long ago.
     TooOld {

@@ -99,6 +99,10 @@ pub enum Reason {
     Prerequisite,
     /// The serving host has other components than those in the cluster file.
     Outdated,
+    /// The host had it, and needs it now or at its next boot.
+    Lost,
+    /// An operation was not finished.
+    Unfinished,
     /// An operator asked for it.
     Asked,
     /// The host's certificates expire soon.

@@ -91,6 +91,8 @@ pub enum ImageQuestion {
 pub enum Call {
     /// Report everything about this host. Ends with [`Answer::Report`].
     Report(Look),
+    /// Return the recent logs of the components, without secrets. Ends with [`Answer::Logs`].
+    Logs,
     /// Answer a question about images. Ends with [`Answer::Images`] or [`Answer::Failed`].
     Images(Box<ImageQuestion>),
     /// Take the lock with a new fencing token. Ends with [`Answer::Claimed`] or [`Answer::Refused`].
@@ -132,6 +134,8 @@ pub enum Call {
 pub enum Answer {
     /// To [`Call::Report`].
     Report(Box<HostReport>),
+    /// To [`Call::Logs`]: the text by component.
+    Logs(BTreeMap<String, String>),
     /// To [`Call::Images`]: the images that were asked for, each with the cause.
     Images(BTreeMap<String, String>),
     /// To [`Call::Claim`] and [`Call::Release`]: the current state of the fencing token and the lock.

@@ -34,6 +34,10 @@
 //! | `registry HOST off`, `registry HOST on` | that host cannot reach any registry, or can again |
 //! | `stores KIND NAMESPACE/NAME`, `stores-nothing` | an object in the cluster contains the control-plane node's old address, or none does any more |
 //! | `old-peer-url`, `new-peer-url` | the only member announces 127.0.0.1 as its peer URL, or the correct address |
+//! | `delete-file HOST PATH`, `empty-file HOST PATH`, `stop-unit HOST UNIT`, `disable-unit HOST UNIT`, `delete-object OBJECT` | breaks an item of `tests/inventory.tsv` |
+//! | `flush-redirection HOST`, `leftover-address HOST` | the host no longer redirects the shared address, or has it beside its holder |
+//! | `expire-kubelet HOST`, `restore-by-hand HOST`, `move HOST ADDRESS` | its kubelet's certificate expires, its etcd becomes a cluster of its own, or it gets another address |
+//! | `dead-webhook NAME`, `dead-webhook-gone` | an admission webhook cannot be called, or none is left |
 //! | `wait SECONDS`, `rest` | lets time pass, or waits until nothing changes any more |
 
 use std::{collections::BTreeSet, fmt::Write as _, net::IpAddr, time::Duration};
@@ -41,7 +45,7 @@ use std::{collections::BTreeSet, fmt::Write as _, net::IpAddr, time::Duration};
 use quorate_exec::{HostError, Hosts as _, observe};
 use quorate_plan::{
     Change, Claim, Fence, HostState, Intent, NodeName, Request,
-    observation::{HostMark, Node, Stored},
+    observation::{FileFault, HostMark, Node, Stored},
     state,
 };
 
@@ -278,6 +282,46 @@ fn change(world: &mut World, words: &[&str]) -> bool {
             announce(world, format!("https://{address}:2380"));
         }
         ["leave-behind", rest @ ..] => leave_behind(world, rest),
+        _ => return lose(world, words),
+    }
+    true
+}
+
+/// Takes away something that a running cluster needs.
+fn lose(world: &mut World, words: &[&str]) -> bool {
+    let host = || node(words.get(1).expect("a host"));
+    match words {
+        ["delete-file", _, path] => world.lose_file(&host(), path, FileFault::Missing),
+        ["empty-file", _, path] => world.lose_file(&host(), path, FileFault::Empty),
+        ["stop-unit", _, unit] => world.stop_unit(&host(), unit),
+        ["disable-unit", _, unit] => assert!(world.machine_mut(&host()).disk.enabled.remove(*unit)),
+        ["delete-object", object] => world.delete_object(object),
+        ["flush-redirection", _] => {
+            let share = world.machine_mut(&host()).disk.sharing.share.as_mut();
+            share.expect("a shared address").redirects = false;
+        }
+        ["leftover-address", _] => world.machine_mut(&host()).memory.leftover_address = true,
+        ["expire-kubelet", _] => world.expire_kubelet(&host()),
+        ["restore-by-hand", _] => world.restore_by_hand(&host()),
+        ["move", _, address] => {
+            let machine = world.machine_mut(&host());
+            machine.address = address.parse().expect("an address");
+            // etcd cannot listen on the address in its manifest.
+            machine.disk.unreadable = machine.disk.etcd.as_ref().map(|etcd| etcd.member);
+            machine.memory.pods.clear();
+            machine.memory.unregistered = true;
+        }
+        ["dead-webhook" | "dead-webhook-gone", names @ ..] => {
+            let dead = |name: &&str| {
+                (
+                    (*name).to_owned(),
+                    "the Service default/gone has no ready pod".to_owned(),
+                )
+            };
+            for cluster in world.clusters.values_mut() {
+                cluster.kube.dead_webhooks = names.iter().map(dead).collect();
+            }
+        }
         _ => return false,
     }
     true

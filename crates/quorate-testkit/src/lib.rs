@@ -14,6 +14,7 @@ pub mod drive;
 pub mod events;
 pub mod fixture;
 pub mod invariant;
+pub mod inventory;
 pub mod memory;
 pub mod model;
 pub mod render;

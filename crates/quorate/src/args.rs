@@ -85,6 +85,9 @@ pub struct GlobalArguments {
         help_heading = "Global options"
     )]
     pub log: String,
+    /// Multiply the time limits for hosts and steps by this number, from 1 to 10.
+    #[arg(long, global = true, value_name = "N", env = "QUORATE_TIMEOUT_SCALE", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10), help_heading = "Global options")]
+    pub timeout_scale: u32,
 }
 
 /// A command.

@@ -43,6 +43,7 @@ pub fn run() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
+    quorate_base::timeouts::set_scale(cli.global.timeout_scale);
     let mut runtime = match cli.command {
         // The load balancer's health checks need a thread without other work. Forwarding uses separate threads.
         Command::Lb(commands::lb::Command::Run(_)) => runtime::Builder::new_current_thread(),

@@ -8,5 +8,6 @@ mod lab;
 mod pages;
 mod reference;
 mod released;
+mod remedies;
 mod scripts;
 mod user_files;

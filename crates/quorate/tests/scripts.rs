@@ -148,7 +148,7 @@ async fn play(script: &str) -> String {
                 _ => printed = happen(&lab, event).await,
             }
             // Events may lose data. Commands, and what continues after them, may not.
-            if !["wait", "rest"].iter().any(|time| event.starts_with(time)) {
+            if event != "rest" && !event.starts_with("wait ") {
                 allowed.extend(violations(&lab.shared.world()));
             }
         } else if !line.starts_with('#') {

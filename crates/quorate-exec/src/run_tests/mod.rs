@@ -337,6 +337,10 @@ impl Hosts for &Fake {
         })
     }
 
+    async fn logs(&self, on: &NodeName) -> Result<BTreeMap<String, String>, HostError> {
+        self.answers(on).map(|()| BTreeMap::new())
+    }
+
     async fn certificates(&self, on: &NodeName, _question: &Question) -> Result<Reply, HostError> {
         self.answers(on).map(|()| Reply::default())
     }

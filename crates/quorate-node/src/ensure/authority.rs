@@ -15,6 +15,7 @@ use quorate_plan::{
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
+    archive_dir::ArchiveDir,
     durable::{self, FileError},
     error::ActionError,
     facts,
@@ -93,8 +94,8 @@ async fn make(work: &Work<'_>) -> Result<(), ActionError> {
     Ok(durable::write(&staging.join(WHOLE), b"", 0o600)?)
 }
 
-/// The settings that kubeadm needs to create a CA set, from the current operation: little more than the version.
-fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
+/// The settings that kubeadm needs to create a CA set or a kubeconfig, from the current operation: little more than the version.
+pub(super) fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
     let (intent, spec) = (&work.claim.intent, &work.claim.intent.spec);
     let node = spec.peer(work.node).ok_or_else(|| {
         ActionError::new(
@@ -126,7 +127,7 @@ fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), ActionError> {
     Ok((settings, node))
 }
 
-/// Stages the set of another host. All CA files that already exist here have to be part of it.
+/// Stages the set of another host. All valid CA files that already exist here have to be part of it.
 fn take_over(work: &Work<'_>, giver: &NodeName) -> Result<(), ActionError> {
     let set: CaSet = work.open()?;
     stage(work.paths, work.node, giver, &set)
@@ -136,6 +137,7 @@ fn stage(paths: &Paths, node: &NodeName, giver: &NodeName, set: &CaSet) -> Resul
     for (name, bytes) in &set.files {
         if let Some(there) = durable::read(&paths.pki(name))?
             && there != bytes.as_slice()
+            && facts::usable::is_pem(&paths.pki(name))?
         {
             return Err(Refusal::ForeignAuthority {
                 node: node.clone(),
@@ -169,6 +171,9 @@ fn install(paths: &Paths) -> Result<(), ActionError> {
     for name in CA_FILES {
         let from = staging.join(name);
         if from.exists() {
+            if !facts::usable::is_pem(&paths.pki(name))? {
+                ArchiveDir::new(paths).take(&format!("/etc/kubernetes/pki/{name}"))?;
+            }
             durable::rename(&from, &paths.pki(name))?;
         } else if !paths.pki(name).exists() {
             return Err(ActionError::new(
@@ -190,9 +195,13 @@ mod tests {
     use super::*;
     use crate::testing;
 
+    fn text(seed: &str, name: &str) -> String {
+        format!("-----BEGIN KEY-----\n{seed} {name}\n-----END KEY-----\n")
+    }
+
     fn set(seed: &str) -> CaSet {
         let file = |name: &'static str| {
-            let bytes = format!("{seed} {name}").into_bytes();
+            let bytes = text(seed, name).into_bytes();
             (name, Zeroizing::new(bytes))
         };
         CaSet {
@@ -218,7 +227,7 @@ mod tests {
             install(&machine.paths).unwrap();
             for name in CA_FILES {
                 let path = machine.paths.pki(name);
-                assert_eq!(fs::read_to_string(&path).unwrap(), format!("a {name}"));
+                assert_eq!(fs::read_to_string(&path).unwrap(), text("a", name));
                 let seen = fs::metadata(&path).unwrap().permissions().mode();
                 assert_eq!(seen & 0o777, mode(name), "{name}");
             }

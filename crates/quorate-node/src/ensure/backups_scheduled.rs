@@ -9,11 +9,9 @@ use crate::{
     error::ActionError,
     facts::{
         self,
-        backups::{FAILURE, SCHEDULE, TIMER},
+        backups::{FAILURE, SCHEDULE, SERVICE, TIMER},
     },
 };
-
-const SERVICE: &str = "quorate-backup.service";
 
 impl Act for state::BackupsScheduled {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

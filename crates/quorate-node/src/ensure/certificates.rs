@@ -33,15 +33,15 @@ fn staging(paths: &Paths) -> PathBuf {
 }
 
 /// The kubeconfigs of every control-plane node.
-const KUBECONFIGS: [(&str, &str); 4] = [
-    ("admin", "admin.conf"),
-    ("kubelet", "kubelet.conf"),
-    ("controller-manager", "controller-manager.conf"),
-    ("scheduler", "scheduler.conf"),
+const KUBECONFIGS: [&str; 4] = [
+    "admin.conf",
+    "kubelet.conf",
+    "controller-manager.conf",
+    "scheduler.conf",
 ];
 
 /// The kubeconfig that needs no RBAC rule in the cluster. It creates the first rule.
-const SUPER_ADMIN: (&str, &str) = ("super-admin", "super-admin.conf");
+const SUPER_ADMIN: &str = "super-admin.conf";
 
 impl Act for state::Certificates {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
@@ -72,6 +72,17 @@ async fn leaves(
             wrong.push(leaf);
         }
     }
+    issue_leaves(work, settings, node, &wrong).await
+}
+
+/// Issues these certificates with new keys.
+pub(super) async fn issue_leaves(
+    work: &Work<'_>,
+    settings: &ClusterSettings,
+    node: &Peer,
+    wrong: &[&str],
+) -> Result<(), ActionError> {
+    let paths = work.paths;
     if wrong.is_empty() {
         return Ok(());
     }
@@ -128,7 +139,7 @@ fn is_right(
     let none = BTreeSet::new();
     let wanted = names.get(leaf).unwrap_or(&none);
     let pem = durable::read(&paths.pki(&format!("{leaf}.crt")))?.unwrap_or_default();
-    Ok(paths.pki(&format!("{leaf}.key")).exists()
+    Ok(facts::usable::is_pem(&paths.pki(&format!("{leaf}.key")))?
         && holds(&certificate, wanted, now)
         && issued_here(paths, &pem, authority_of(leaf))?)
 }
@@ -163,14 +174,25 @@ async fn kubeconfigs(
     // kubeadm keeps super-admin.conf on the host on which it has bootstrapped the cluster. Here that applies to every initial control-plane node.
     let bootstrap = facts::bootstrap(paths)?.is_some_and(|bootstrap| !bootstrap.done);
     let mut wrong = Vec::new();
-    for (phase, name) in KUBECONFIGS
+    for name in KUBECONFIGS
         .into_iter()
         .chain(bootstrap.then_some(SUPER_ADMIN))
     {
         if !(points_right(&paths.kubernetes(name), name, settings)? && of_this_ca(paths, name)?) {
-            wrong.push((phase, name));
+            wrong.push(name);
         }
     }
+    issue_kubeconfigs(work, settings, node, &wrong).await
+}
+
+/// Writes these kubeconfigs with new certificates.
+pub(super) async fn issue_kubeconfigs(
+    work: &Work<'_>,
+    settings: &ClusterSettings,
+    node: &Peer,
+    wrong: &[&str],
+) -> Result<(), ActionError> {
+    let paths = work.paths;
     if wrong.is_empty() {
         return Ok(());
     }
@@ -179,7 +201,8 @@ async fn kubeconfigs(
     durable::private_folder(&staging)?;
     let extra = Extra::default();
     let kubeadm = Kubeadm::new(paths, work.tools, settings, node, &extra, TOOL_WITHIN)?;
-    for (phase, name) in wrong {
+    for name in wrong {
+        let phase = name.trim_end_matches(".conf");
         kubeadm
             .phase_with(&["kubeconfig", phase], &[("--kubeconfig-dir", &staging)])
             .await?;

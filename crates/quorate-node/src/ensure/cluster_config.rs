@@ -9,11 +9,12 @@ use quorate_kube::{Client, KubeError, PatchKind, Reason};
 use quorate_plan::{
     Permit,
     kubeadm::{ClusterSettings, Peer},
+    observation::Owner,
     state,
 };
 use serde_json::{Value, json};
 
-use super::{ANSWER_WITHIN, Act, Work, apiserver, note};
+use super::{ANSWER_WITHIN, Act, Work, apiserver, authority, network_pods, note};
 use crate::{
     clients,
     clients::present,
@@ -79,8 +80,31 @@ impl Act for state::ClusterConfig {
         if gets_kube_proxy(settings, &client).await? {
             work.progress.say("installing kube-proxy");
             kubeadm.phase_with(&["addon", "kube-proxy"], &flags).await?;
+            if let Some(old) = proxy
+                .as_ref()
+                .and_then(|map| map["data"]["config.conf"].as_str())
+            {
+                // kubeadm has overwritten the owner's changes.
+                let patch = json!({ "data": { "config.conf": old } });
+                client
+                    .patch(PROXY, PatchKind::Merge, &patch, ANSWER_WITHIN)
+                    .await
+                    .map_err(ActionError::kube("keeping kube-proxy's configuration"))?;
+            }
+            network_pods::renew_tokens(work, &client, Owner::KubeProxy, PROXY_PODS).await?;
         }
         note(&client, "kubernetes", &settings.kubernetes).await
+    }
+}
+
+impl Act for state::AdminAuthorized {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        let (settings, node) = authority::settings(work)?;
+        let client = clients::api(work.paths, "admin.conf", apiserver(&node))?;
+        administrators(work, &settings, &node, &client).await?;
+        once_allowed(work, || client.get(PROXY, ANSWER_WITHIN))
+            .await
+            .map(drop)
     }
 }
 
@@ -133,7 +157,7 @@ async fn administrators(
     }
     let address = apiserver(node);
     let name = "super-admin.conf";
-    let bound = if work.paths.kubernetes(name).exists() {
+    let bound = if crate::facts::kubeconfig_certificate(work.paths, name)?.is_some() {
         bind(&clients::api(work.paths, name, address)?).await?
     } else {
         // A host that joined has no super-admin.conf. kubeadm creates a temporary one in memory.
@@ -194,7 +218,7 @@ pub(super) fn local_kubeconfig(work: &Work<'_>, node: &Peer) -> Result<Private, 
     Private::file(work.paths, "local-admin.conf", local.as_bytes())
 }
 
-fn with_server(kubeconfig: &str, server: &str) -> String {
+pub(super) fn with_server(kubeconfig: &str, server: &str) -> String {
     let mut out = String::with_capacity(kubeconfig.len() + server.len());
     for line in kubeconfig.lines() {
         match line.trim_start().strip_prefix("server:") {

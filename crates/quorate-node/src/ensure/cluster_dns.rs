@@ -1,10 +1,10 @@
 //! Ensures that CoreDNS is installed as by kubeadm, after there are enough nodes for its pods.
 
 use quorate_kube::PatchKind;
-use quorate_plan::{Permit, state};
+use quorate_plan::{Permit, observation::Owner, state};
 use serde_json::json;
 
-use super::{ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, own_api};
+use super::{ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, network_pods, own_api};
 use crate::{
     error::ActionError,
     facts,
@@ -33,7 +33,7 @@ impl Act for state::ClusterDns {
         if work.claim.intent.spec.control_plane.len() > 1 {
             spread(work).await?;
         }
-        Ok(())
+        network_pods::renew_tokens(work, &own_api(work)?, Owner::CoreDns, facts::DNS).await
     }
 }
 

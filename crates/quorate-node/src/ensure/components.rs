@@ -15,7 +15,7 @@ use quorate_plan::{
     HostState, Permit, guard::may_restart_runtime, kubeadm::RuntimeSettings, spec::Packages, state,
 };
 
-use super::{Act, TOOL_WITHIN, Work, official, packages};
+use super::{Act, TOOL_WITHIN, Work, official, packages, sync};
 use crate::containerd::CONTAINERD_CONFIG;
 use crate::{
     bundle::{BundleFile, Manifest, Role},
@@ -63,6 +63,9 @@ impl Act for state::Components {
         }
         // kubeadm starts the kubelet after it has written its configuration.
         systemctl(&["enable", "kubelet.service"]).await?;
+        if !installed.rpms.is_empty() {
+            sync::file_system(work.paths, "/usr").await?;
+        }
         durable::write_json(&work.paths.state("components.json"), &installed)?;
         Ok(())
     }

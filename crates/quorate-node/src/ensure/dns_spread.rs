@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use quorate_kube::{Client, KubeError, Listing, PatchKind};
+use quorate_kube::{Client, KubeError, Listing};
 use quorate_plan::{Permit, state};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{ANSWER_WITHIN, Act, Work, drained::is_ready, own_api, upgrade::addons::unfinished};
+use super::{
+    ANSWER_WITHIN, Act, Work, drained::is_ready, network_pods, own_api, upgrade::addons::unfinished,
+};
 use crate::{
     clients::present,
     error::ActionError,
     facts::{self, DnsPods, LISTS_WITHIN, list},
-    shown, utc,
+    shown,
 };
 
 /// The pause between two lists of all nodes.
@@ -24,15 +26,8 @@ impl Act for state::DnsSpread {
         let what = "two nodes to accept pods of cluster DNS";
         work.wait_every(LIST_PAUSE, what, work.patience, || has_two_nodes(&client))
             .await?;
-        // This is what `kubectl rollout restart` does. The scheduler prefers different nodes for the pods of a Deployment.
-        let at = utc::rfc3339(utc::now());
-        let annotations = json!({ "kubectl.kubernetes.io/restartedAt": at });
-        let patch =
-            json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
-        client
-            .patch(facts::DNS, PatchKind::Strategic, &patch, ANSWER_WITHIN)
-            .await
-            .map_err(ActionError::kube("restarting cluster DNS"))?;
+        // The scheduler prefers different nodes for the pods of a Deployment.
+        network_pods::restart(&client, facts::DNS).await?;
         let mut pods = rolled_out(work, &client).await?;
         // The scheduler also avoids the old pods. So both new ones get the same node, if no third node is Ready yet.
         if let Some(name) = pods.one_ready.take().filter(|_| pods.nodes.len() < 2) {
@@ -78,14 +73,8 @@ fn obstacle(node: &Value, tolerations: &Value) -> Option<String> {
     }
     let taint = list(&node["spec"]["taints"])
         .filter(|taint| taint["effect"] != "PreferNoSchedule")
-        .find(|taint| !list(tolerations).any(|toleration| tolerates(toleration, taint)))?;
+        .find(|taint| !facts::tolerates(tolerations, taint))?;
     Some(format!("{name} has the taint {}", text(&taint["key"])))
-}
-
-fn tolerates(toleration: &Value, taint: &Value) -> bool {
-    let is_equal = |field: &str| text(&toleration[field]) == text(&taint[field]);
-    let covers = |field: &str| text(&toleration[field]).is_empty() || is_equal(field);
-    covers("key") && covers("effect") && (toleration["operator"] == "Exists" || is_equal("value"))
 }
 
 /// The API omits empty strings.
@@ -120,6 +109,8 @@ fn describe(pods: &DnsPods) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";

@@ -6,10 +6,11 @@ use quorate_kube::{Client, PatchKind};
 use quorate_plan::{NodeName, Permit, state};
 use serde_json::{Value, json};
 
-use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, own_api};
+use super::{ANSWER_WITHIN, Act, Attempt, TOOL_WITHIN, Work, kubelet, network_pods, own_api};
 use crate::{
     error::ActionError,
     facts::{DRAINED, LISTS_WITHIN},
+    fence::Fences,
     shown,
 };
 
@@ -28,11 +29,21 @@ impl Act for state::Drained {
         alone(&self.node, &movable(&client, &self.node).await?)?;
         let (begun, done) = notes(&node);
         patch(&client, &self.node, true, Some(begun)).await?;
-        work.wait("all pods to move", || async {
+        work.retry("all pods to move", || async {
+            // Otherwise a disruption budget would keep this host busy long after the operator has given up.
+            if Fences::new(work.paths)
+                .look()
+                .is_ok_and(|lock| !lock.connected || lock.highest != work.claim.fence)
+            {
+                return Err(Attempt::Final(ActionError::new(
+                    "the operator has left the drain",
+                    "run the command again, or `quorate repair` to uncordon the node",
+                )));
+            }
             match evict(&client, &self.node).await {
                 Ok(left) if left.is_empty() => Ok(()),
-                Ok(left) => Err(left.into_iter().collect::<Vec<_>>().join("; ")),
-                Err(error) => Err(shown::line(&shown::chain(&error))),
+                Ok(left) => Err(Attempt::Again(Vec::from_iter(left).join("; "))),
+                Err(error) => Err(Attempt::Again(shown::line(&shown::chain(&error)))),
             }
         })
         .await?;
@@ -67,8 +78,15 @@ impl Act for state::Uncordoned {
             }
         })
         .await?;
+        if !self.not_boot.is_empty() {
+            // For a moment after a boot, the API still shows the node's pods as they were before it.
+            kubelet::renews_lease(work, &client, &self.node).await?;
+        }
+        network_pods::ready(work, &client, &self.node).await?;
         let noted = node(&client, &self.node).await?;
-        let stays = noted["metadata"]["annotations"][DRAINED] == WAS_CORDONED;
+        let stays = noted["metadata"]["annotations"][DRAINED]
+            .as_str()
+            .is_some_and(|noted| noted.ends_with(WAS_CORDONED));
         patch(&client, &self.node, stays, None).await
     }
 }
@@ -128,13 +146,13 @@ fn can_move(pod: &Value) -> bool {
 }
 
 /// The kind of the controller that replaces the pod. `None`: nothing does.
-fn owner(pod: &Value) -> Option<&str> {
+pub(super) fn owner(pod: &Value) -> Option<&str> {
     let owners = pod["metadata"]["ownerReferences"].as_array()?;
     let mut controllers = owners.iter().filter(|owner| owner["controller"] == true);
     controllers.next()?["kind"].as_str()
 }
 
-fn name(pod: &Value) -> String {
+pub(super) fn name(pod: &Value) -> String {
     let text = |key: &str| pod["metadata"][key].as_str().unwrap_or_default().to_owned();
     shown::line(&format!("{}/{}", text("namespace"), text("name")))
 }

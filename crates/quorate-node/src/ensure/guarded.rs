@@ -7,9 +7,14 @@
 use quorate_plan::{MemberId, Permit, observation::MemberMark, state};
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work};
-use crate::{clients, clients::flag_of, command::Command, durable, error::ActionError, facts};
-
-const DROP_IN: &str = "kubelet.service.d/20-quorate-guard.conf";
+use crate::{
+    clients,
+    clients::flag_of,
+    command::Command,
+    durable,
+    error::ActionError,
+    facts::{self, broken_files::GUARD},
+};
 
 impl Act for state::Guarded {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
@@ -30,12 +35,7 @@ impl Act for state::Guarded {
             ));
         }
         // Install the drop-in before the marker: where the marker exists, both work.
-        let manifests = work.seen.host(work.node)?.manifests.get()?;
-        let data = flag_of(manifests, "etcd", "data-dir").unwrap_or(facts::ETCD_DATA);
-        let text = drop_in(data);
-        durable::write_if_different(&work.paths.unit(DROP_IN), text.as_bytes(), 0o644)?;
-        let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");
-        work.tools.run(reload).await?;
+        install(work).await?;
         let mark = MemberMark {
             cluster_id: status.cluster_id.to_string(),
             member: MemberId(status.member_id.0),
@@ -47,9 +47,20 @@ impl Act for state::Guarded {
     }
 }
 
+/// Installs the drop-in.
+pub(super) async fn install(work: &Work<'_>) -> Result<(), ActionError> {
+    let manifests = work.seen.host(work.node)?.manifests.get()?;
+    let data = flag_of(manifests, "etcd", "data-dir").unwrap_or(facts::ETCD_DATA);
+    let text = drop_in(data);
+    durable::write_if_different(&work.paths.at(GUARD), text.as_bytes(), 0o644)?;
+    let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");
+    work.tools.run(reload).await?;
+    Ok(())
+}
+
 /// Removes the guard, because this host is not to be an etcd member. The kubelet then starts without data.
 pub(super) async fn lift(work: &Work<'_>) -> Result<(), ActionError> {
-    let path = work.paths.unit(DROP_IN);
+    let path = work.paths.at(GUARD);
     if path.exists() {
         durable::remove(&path)?;
         let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");

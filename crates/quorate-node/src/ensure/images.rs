@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_plan::{NodeName, Permit, state};
 
-use super::{Act, TOOL_WITHIN, Work};
+use super::{Act, TOOL_WITHIN, Work, sync};
 use crate::{
     bundle::{BundleFile, Manifest, Role},
     command::Command,
@@ -126,7 +126,7 @@ async fn import(
         .expect("checking a file does not panic")?;
     let import = Command::new("ctr", work.patience)
         .args(["--namespace", "k8s.io", "images", "import"])
-        .args(local_option(work).await?)
+        .args(import_options(work).await?)
         .arg(archive.under(folder));
     work.tools.run(import).await?;
     // A separate command: the `ctr` of a distribution's containerd cannot label images during the import.
@@ -135,16 +135,20 @@ async fn import(
     Ok(())
 }
 
-/// `--local`, if `ctr` has that option. Without it, version 2.0 and later pass an archive to containerd in small pieces, which takes much longer.
-async fn local_option(work: &Work<'_>) -> Result<Option<&'static str>, ActionError> {
-    const LOCAL: &str = "--local";
+/// Those of these options that `ctr` has. Without `--local`, version 2.0 and later pass an archive to containerd in small pieces, which takes much
+/// longer. With `--sync-fs`, a layer is on the disk before containerd records it.
+async fn import_options(work: &Work<'_>) -> Result<Vec<&'static str>, ActionError> {
     let help = Command::new("ctr", work.patience).args(["images", "import", "--help"]);
-    let help = work.tools.run(help).await?;
-    Ok(help.text()?.contains(LOCAL).then_some(LOCAL))
+    let help = work.tools.run(help).await?.text()?;
+    Ok(["--local", "--sync-fs"]
+        .into_iter()
+        .filter(|option| help.contains(option))
+        .collect())
 }
 
-/// Pins an image, so that the kubelet keeps it.
+/// Pins an image, so that the kubelet keeps it. Only pinned images count as present, so it is synced first.
 pub(super) async fn pin(work: &Work<'_>, image: &str) -> Result<(), ActionError> {
+    sync::file_system(work.paths, "/var/lib/containerd").await?;
     let label = ["--namespace", "k8s.io", "images", "label", image, PINNED];
     let label = Command::new("ctr", work.patience).args(label);
     work.tools.run(label).await?;

@@ -8,7 +8,8 @@ use std::{path::Path, sync::OnceLock, time::Duration};
 
 use base64::Engine as _;
 use quorate_base::file::replace_link;
-use quorate_plan::{Permit, state};
+use quorate_kube::Client;
+use quorate_plan::{NodeName, Permit, state};
 use zeroize::Zeroizing;
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, certificates::issued_here, node_api};
@@ -17,13 +18,14 @@ use crate::{
     containers,
     durable::{self, FileError},
     error::ActionError,
+    facts::{broken_files::KUBELET_CERTIFICATE as CURRENT, usable},
     kubeadm::{Extra, Kubeadm},
     paths::Paths,
     shown, utc,
 };
 
-/// The path of the kubelet's certificate and key: a link to the newest pair.
-const CURRENT: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
+/// Time limit for a sign of life.
+const REPORTS_WITHIN: Duration = Duration::from_secs(120);
 
 const CERTIFICATE_DATA: &str = "client-certificate-data:";
 const KEY_DATA: &str = "client-key-data:";
@@ -45,7 +47,7 @@ impl Act for state::Kubelet {
 }
 
 /// Moves certificate and key from kubelet.conf to the path at which the kubelet stores and renews them.
-fn rotating(paths: &Paths) -> Result<(), ActionError> {
+pub(super) fn rotating(paths: &Paths) -> Result<(), ActionError> {
     let path = paths.kubernetes("kubelet.conf");
     let text = Zeroizing::new(durable::read_text(&path)?.unwrap_or_default());
     let (Some(certificate), Some(key)) = (
@@ -57,7 +59,7 @@ fn rotating(paths: &Paths) -> Result<(), ActionError> {
     let current = paths.at(CURRENT);
     // A pair that the kubelet has renewed is newer than the one in kubelet.conf. A pair from an earlier use of this host was issued by another CA.
     let of_this_ca = match durable::read(&current)? {
-        Some(pair) => issued_here(paths, &pair, "ca.crt")?,
+        Some(pair) => usable::is_pem(&current)? && issued_here(paths, &pair, "ca.crt")?,
         None => false,
     };
     if !of_this_ca {
@@ -105,13 +107,25 @@ fn pointing(text: &str) -> String {
 
 /// Waits for a new sign of life of the kubelet and its container runtime. A Node stays Ready for most of a minute without them.
 pub(super) async fn reports_again(work: &Work<'_>) -> Result<(), ActionError> {
-    const WITHIN: Duration = Duration::from_secs(120);
-    let (client, first) = (node_api(work).await?, OnceLock::new());
-    let path = format!(
-        "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}",
-        work.node
-    );
-    work.wait_for("the kubelet to report", WITHIN, || async {
+    renews_lease(work, &node_api(work).await?, work.node).await?;
+    work.wait_for("the kubelet to report", REPORTS_WITHIN, || async {
+        containers::running(work.tools)
+            .await
+            .map(drop)
+            .map_err(|error| shown::chain(&error))
+    })
+    .await
+}
+
+/// Waits until the kubelet of a node renews its Lease.
+pub(super) async fn renews_lease(
+    work: &Work<'_>,
+    client: &Client,
+    node: &NodeName,
+) -> Result<(), ActionError> {
+    let first = OnceLock::new();
+    let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
+    work.wait_for("the kubelet to report", REPORTS_WITHIN, || async {
         let lease = client
             .get(&path, ANSWER_WITHIN)
             .await
@@ -120,10 +134,7 @@ pub(super) async fn reports_again(work: &Work<'_>) -> Result<(), ActionError> {
         if first.get_or_init(|| renewed.clone()) == renewed {
             return Err("it has not renewed its Lease".to_owned());
         }
-        containers::running(work.tools)
-            .await
-            .map(drop)
-            .map_err(|error| shown::chain(&error))
+        Ok(())
     })
     .await
 }

@@ -13,7 +13,7 @@ use crate::{
     command::{Command, Tools},
     durable::{self, FileError},
     error::ActionError,
-    facts::binary_of_unit,
+    facts::{binary_of_unit, usable},
     paths::Paths,
     shown,
 };
@@ -92,15 +92,26 @@ async fn unit(tools: &Tools, program: &Path, binary: &str) -> Result<String, Act
     }
 }
 
-/// Sets the listener, and leaves the rest of the file unchanged. Returns whether it changed the file.
+/// Sets the listener, and leaves the rest of the file unchanged unless its CA is lost. Returns whether it changed the file.
 fn configure(paths: &Paths, listen: SocketAddr) -> Result<bool, ActionError> {
     let path = paths.balancer();
-    let mut config: Value = durable::read_json(&path)?.unwrap_or_else(|| json!({}));
+    let mut config: Value = durable::read_derived_json(&path)?.unwrap_or_else(|| json!({}));
     let object = config
         .as_object_mut()
         .ok_or_else(|| FileError::senseless(&path, "it is not an object"))?;
     let wanted = json!(listen);
-    if object.get("listen") == Some(&wanted) {
+    let ca = object
+        .get("health")
+        .and_then(|health| health["ca_file"].as_str());
+    if let Some(ca) = ca
+        && !usable::has_content(&paths.at(ca))?
+    {
+        // It would not start. The steps that add the backends bring the CA again.
+        object.remove("backends");
+        if let Some(health) = object.get_mut("health").and_then(Value::as_object_mut) {
+            health.remove("ca_file");
+        }
+    } else if object.get("listen") == Some(&wanted) {
         return Ok(false);
     }
     object.insert("listen".to_owned(), wanted);

@@ -31,12 +31,14 @@ mod drained;
 mod endpoint_removed;
 mod etcd_member;
 mod etcd_volume;
+mod files_restored;
 mod first_start;
 mod guarded;
 mod images;
 mod keepalived;
 mod kubeconfigs;
 mod kubelet;
+mod kubelet_credentials;
 mod leader_moved;
 mod learner;
 mod load_balancer;
@@ -46,6 +48,7 @@ mod marked_existing;
 mod member_removed;
 mod members;
 mod network;
+mod network_pods;
 mod node_deleted;
 mod official;
 mod old_address;
@@ -60,8 +63,10 @@ mod restore;
 mod serving;
 mod serving_certificate;
 mod shared_address;
+mod sync;
 mod tokens_deleted;
 mod tuned;
+mod units_started;
 mod upgrade;
 mod uploaded_certs_deleted;
 mod voter;
@@ -75,6 +80,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_base::timeouts::scaled;
 use quorate_kube::{Client, FieldManager, PatchKind};
 use quorate_plan::{
     Admitted, Claim, HostState, NodeName, Observation, Sealed, change::Permit, kubeadm::Peer,
@@ -201,7 +207,7 @@ impl Work<'_> {
         look: impl Fn() -> F,
     ) -> Result<T, ActionError> {
         let started = Instant::now();
-        let within = within.min(self.patience);
+        let within = scaled(within).min(self.patience);
         let mut tells = started + NEWS_AFTER;
         loop {
             match look().await {
@@ -319,5 +325,6 @@ pub(crate) async fn act(work: &mut Work<'_>, admitted: Admitted) -> Result<(), A
             }
         };
     }
-    quorate_plan::host_states!(dispatch)
+    quorate_plan::host_states!(dispatch)?;
+    Ok(sync::configuration(work.paths)?)
 }

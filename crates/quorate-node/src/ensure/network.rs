@@ -3,12 +3,12 @@
 use quorate_kube::{Applied, Client, FieldManager};
 use quorate_plan::{
     Permit,
-    observation::EndpointName,
+    observation::{EndpointName, Owner},
     state::{self, PodNetwork},
 };
 use serde_json::Value;
 
-use super::{ANSWER_WITHIN, Act, Work, note, own_api};
+use super::{ANSWER_WITHIN, Act, Work, network_pods, note, own_api};
 use crate::{
     bundle::{Manifest, Role},
     clients::present,
@@ -58,6 +58,10 @@ impl Act for state::Network {
         let applied = client.apply(&manifest, manager, ANSWER_WITHIN).await?;
         work.progress
             .say(format!("applied {} objects", applied.len()));
+        if let PodNetwork::Flannel { .. } = network {
+            let pods = "/apis/apps/v1/namespaces/kube-flannel/daemonsets/kube-flannel-ds";
+            network_pods::renew_tokens(work, &client, Owner::Flannel, pods).await?;
+        }
         for set in applied.iter().filter(|object| object.kind == "DaemonSet") {
             ready(work, &client, set).await?;
         }

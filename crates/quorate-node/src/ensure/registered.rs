@@ -5,7 +5,7 @@ use quorate_kube::{Client, PatchKind, Reason};
 use quorate_plan::{Permit, state};
 use serde_json::{Value, json};
 
-use super::{ANSWER_WITHIN, Act, Attempt, Work, apiserver};
+use super::{ANSWER_WITHIN, Act, Attempt, Work, apiserver, network_pods};
 use crate::{clients, error::ActionError, facts, shown};
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
@@ -19,6 +19,7 @@ impl Act for state::Registered {
         // This does the same as `kubeadm init phase mark-control-plane`, which cannot connect to this host's own API server.
         let node = &self.node;
         let client = clients::api(work.paths, "admin.conf", apiserver(node))?;
+        network_pods::register_again(work).await?;
         let object = work
             .wait("this host's Node object", || async {
                 match facts::nodes(&client).await {

@@ -1,13 +1,11 @@
 //! Ensures that etcd and the API server of this host serve: etcd reaches a quorum, and `/readyz` returns ok.
 
-use std::{fs, path::PathBuf, time::SystemTime};
-
 use quorate_plan::{Permit, state};
 
 use super::{ANSWER_WITHIN, Act, Work, apiserver};
 use crate::{
-    clients, command::Tools, error::ActionError, facts::static_pods::kubelet_error, paths::Paths,
-    shown,
+    clients, command::Tools, error::ActionError, facts::static_pods::kubelet_error, logs,
+    paths::Paths, shown,
 };
 
 /// Number of bytes of a container's log to show if it does not start.
@@ -88,22 +86,9 @@ async fn with_logs(paths: &Paths, tools: &Tools, err: ActionError) -> ActionErro
 
 /// The last lines of the newest log of a static pod's container.
 fn log(paths: &Paths, component: &str) -> Option<String> {
-    let pods = fs::read_dir(paths.at("/var/log/pods")).ok()?.flatten();
-    let newest = pods
-        .filter(|pod| {
-            let prefix = format!("kube-system_{component}-");
-            pod.file_name().to_string_lossy().starts_with(&prefix)
-        })
-        .filter_map(|pod| fs::read_dir(pod.path().join(component)).ok())
-        .flat_map(|logs| logs.flatten())
-        .filter_map(|log| Some((log.metadata().ok()?.modified().ok()?, log.path())))
-        .max_by_key(|(modified, _): &(SystemTime, PathBuf)| *modified)?;
-    let file = crate::durable::open(&newest.1).ok()?;
-    let length = file.metadata().ok()?.len();
-    let mut tail = vec![0; usize::try_from(length.min(LOG_BYTES)).ok()?];
-    std::os::unix::fs::FileExt::read_exact_at(&file, &mut tail, length.saturating_sub(LOG_BYTES))
-        .ok()?;
-    Some(shown::tail(&tail))
+    Some(shown::tail(&logs::of_container(
+        paths, component, LOG_BYTES,
+    )?))
 }
 
 #[cfg(test)]
@@ -117,7 +102,7 @@ echo 'E1226 10:00:00.000000 1 run.go:72] "command failed" err="swap is on"'
 
     #[tokio::test]
     async fn evidence_is_the_newest_log() {
-        use std::os::unix::fs::PermissionsExt as _;
+        use std::{fs, os::unix::fs::PermissionsExt as _, time::SystemTime};
 
         let machine = testing::machine();
         machine.write("/bin/journalctl", JOURNALCTL);

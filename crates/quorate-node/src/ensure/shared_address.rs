@@ -18,7 +18,10 @@ use crate::{
     error::ActionError,
     interfaces::interface_of,
     paths::{BALANCER_CA, Paths},
-    shared_address::{BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, files},
+    shared_address::{
+        BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG, files,
+        watchdog,
+    },
 };
 
 /// Time limit for stopping a load balancer, which gives open connections a minute.
@@ -42,6 +45,13 @@ impl Act for state::SharedAddressPeerRemoved {
 impl Act for state::SharedAddressRemoved {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         leave(work).await
+    }
+}
+
+impl Act for state::SingleHolder {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        // keepalived starts as a backup, and removes the address then.
+        work.systemctl(&["restart", UNIT]).await
     }
 }
 
@@ -73,7 +83,7 @@ pub(crate) async fn set(
             "look at `ip address` on this host, and at its `address` in the cluster file",
         )
     })?;
-    let before: Option<Note> = durable::read_json(&work.paths.state(NOTE))?;
+    let before: Option<Note> = durable::read_derived_json(&work.paths.state(NOTE))?;
     let mut known = before
         .as_ref()
         .map(|note| note.peers.clone())
@@ -109,21 +119,24 @@ async fn place(work: &Work<'_>, before: Option<&Note>, note: &Note) -> Result<()
     for (path, text, mode) in files(work.paths, note) {
         renewed |= durable::write_if_different(&path, text.as_bytes(), mode)?;
     }
+    durable::write_if_different(&work.paths.unit(WATCHDOG), watchdog().as_bytes(), 0o644)?;
     open_folder(work.paths)?;
     let systemctl = |args: &[&str]| {
         work.tools
             .run(Command::new("systemctl", TOOL_WITHIN).args(args))
     };
     systemctl(&["daemon-reload"]).await?;
-    systemctl(&["enable", RULES_UNIT, UNIT]).await?;
+    systemctl(&["enable", RULES_UNIT, UNIT, WATCHDOG]).await?;
     // The rules are replaced in one transaction. keepalived reloads its configuration and keeps the address if it has it.
     let verb = if renewed {
         "reload-or-restart"
     } else {
         "start"
     };
-    systemctl(&[verb, RULES_UNIT]).await?;
+    // The unit of the rules stays active after a firewall has deleted them.
+    systemctl(&["reload-or-restart", RULES_UNIT]).await?;
     systemctl(&[verb, UNIT]).await?;
+    systemctl(&["start", WATCHDOG]).await?;
     Ok(durable::write_json(&work.paths.state(NOTE), note)?)
 }
 
@@ -141,7 +154,7 @@ fn open_folder(paths: &Paths) -> Result<(), ActionError> {
 /// # Errors
 /// If a program fails.
 pub(crate) async fn forget(work: &Work<'_>, peer: &NodeName) -> Result<(), ActionError> {
-    let Some(before) = durable::read_json::<Note>(&work.paths.state(NOTE))? else {
+    let Some(before) = durable::read_derived_json::<Note>(&work.paths.state(NOTE))? else {
         return Ok(());
     };
     let mut note = before.clone();
@@ -158,6 +171,7 @@ pub(crate) async fn leave(work: &Work<'_>) -> Result<(), ActionError> {
     // Stop them in the order in which connections pass through them. When keepalived stops it notifies the others, and another one takes the address
     // immediately.
     for (unit, within) in [
+        (WATCHDOG, TOOL_WITHIN),
         (UNIT, TOOL_WITHIN),
         (RULES_UNIT, TOOL_WITHIN),
         (BALANCER_UNIT, BALANCER_ENDS_WITHIN),

@@ -9,17 +9,25 @@ use quorate_plan::{
 };
 use zeroize::Zeroizing;
 
-use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, kubelet};
+use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, kubelet, network_pods};
 use crate::{
-    clients, command::Command, durable, error::ActionError, kubeadm::Private, seal::JoinToken,
+    archive_dir::ArchiveDir, clients, command::Command, durable, error::ActionError,
+    kubeadm::Private, seal::JoinToken,
 };
 
 impl Act for state::Worker {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let settings = &self.settings;
         let node = &self.node;
-        let kubeconfig = work.paths.kubernetes("kubelet.conf");
-        if !kubeconfig.exists() {
+        if work
+            .seen
+            .host(work.node)?
+            .kubeconfigs
+            .get()?
+            .contains_key("kubelet.conf")
+        {
+            network_pods::register_again(work).await?;
+        } else {
             clear(work).await?;
             crate::settings::record(work.paths, &settings.extra, &[KUBELET])?;
             join(work, settings, node, &work.open()?).await?;
@@ -43,6 +51,8 @@ async fn clear(work: &Work<'_>) -> Result<(), ActionError> {
     work.tools.run(stop).await?;
     durable::remove(&bootstrap)?;
     durable::remove(&ca)?;
+    // After a power loss it may be empty.
+    ArchiveDir::new(work.paths).take("/etc/kubernetes/kubelet.conf")?;
     Ok(())
 }
 

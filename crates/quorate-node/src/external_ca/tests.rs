@@ -48,7 +48,7 @@ fn params() -> CertificateParams {
 
 fn kubeconfig(certificate: &str, key: &KeyPair) -> String {
     format!(
-        "# ours\nusers:\n- name: u\n  user:\n    client-certificate-data: {}\n    client-key-data: {}\n",
+        "# ours\nclusters: [{{ cluster: {{ server: api }} }}]\nusers:\n- name: u\n  user:\n    client-certificate-data: {}\n    client-key-data: {}\n",
         BASE64.encode(certificate.as_bytes()),
         BASE64.encode(key.serialize_pem().as_bytes())
     )

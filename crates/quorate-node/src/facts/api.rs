@@ -23,10 +23,10 @@ use tokio::time::timeout;
 
 use super::{
     PATIENCE, cluster_dns, conversion_api, lists_within, no_answer, node_images,
-    objects::{NodesError, config_map, list},
+    objects::{self, NodesError, config_map, list},
     overload, patience,
     readyz::readyz_of,
-    seen,
+    seen, webhooks,
 };
 use crate::{
     clients, clients::present, error::ActionError, facts::server_of, paths::Paths, shown, utc,
@@ -55,10 +55,13 @@ pub(super) async fn look(
             "kube-apiserver.yaml has no --advertise-address",
         ));
     };
-    let within = API_WITHIN + 2 * overload::extra();
+    let is_direct = manifests
+        .get()
+        .is_ok_and(|manifests| webhooks::are_called_directly(&manifests["kube-apiserver"]));
+    let within = overload::limit(API_WITHIN + overload::extra());
     let looked = timeout(within, async {
         tokio::select! {
-            view = view(paths, address, converts) => match view {
+            view = view(paths, address, converts, is_direct) => match view {
                 Ok(view) => Seen::now(Some(view)),
                 Err(err) => Seen::Unknown(no_answer("the API", &err)),
             },
@@ -97,7 +100,7 @@ async fn ready(paths: &Paths) -> Result<Option<Client>, ActionError> {
     if !readyz.map_err(ActionError::kube("/readyz"))?.is_ready() {
         return Ok(None);
     }
-    administrator(paths, client, address).await.map(Some)
+    Ok(Some(administrator(paths, client, address).await?.0))
 }
 
 /// Returns if this host's etcd reports that it is a learner, and otherwise never. An API server gets no response from a learner until the member
@@ -115,7 +118,12 @@ async fn behind_a_learner(own_etcd: Option<&quorate_etcd::Client>) {
     }
 }
 
-async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiView, ActionError> {
+async fn view(
+    paths: &Paths,
+    address: SocketAddr,
+    converts: bool,
+    is_direct: bool,
+) -> Result<ApiView, ActionError> {
     // Use a client certificate: after an anonymous request over HTTP/2, the API server responds and closes the connection.
     let client = clients::api(paths, "admin.conf", address)?;
     let (readyz, version) = tokio::join!(
@@ -131,6 +139,9 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
     let view = ApiView {
         served_not_after: served.map(|(_, served)| served.validity().not_after.timestamp()),
         version: shown::line(version.strip_prefix('v').unwrap_or(version)),
+        forbids_admin: false,
+        unreachable_webhooks: waits(&readyz),
+        absent_objects: waits(&readyz),
         nodes: waits(&readyz),
         endpoints: waits(&readyz),
         kubeadm: waits(&readyz),
@@ -147,27 +158,32 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
     if !view.readyz.ready {
         return Ok(view);
     }
-    let client = Box::pin(administrator(paths, client, address)).await?;
+    let (client, forbids_admin) = Box::pin(administrator(paths, client, address)).await?;
     let conversion = async {
         match converts {
             true => Some(Box::new(Box::pin(conversion_api::look(&client)).await)),
             false => None,
         }
     };
-    let notes_and_images = async {
+    let by_origin = async {
+        let (images, none) = (
+            || Box::pin(node_images::look(&client)),
+            || Ok(BTreeSet::new()),
+        );
         if converts {
-            return tokio::join!(
-                Box::pin(notes(&client)),
-                Box::pin(node_images::look(&client))
-            );
+            let (notes, images) = tokio::join!(Box::pin(notes(&client)), images());
+            return (notes, images, none());
         }
         let notes = Box::pin(notes(&client)).await;
-        let images = if is_adopted(&notes) {
-            Box::pin(node_images::look(&client)).await
-        } else {
-            Ok(BTreeSet::new())
-        };
-        (notes, images)
+        match is_adopted(&notes) {
+            true => (notes, images().await, none()),
+            false if notes.is_err() => (notes, none(), none()),
+            false => (
+                notes,
+                none(),
+                Box::pin(objects::absent(paths, &client)).await,
+            ),
+        }
     };
     let (
         nodes,
@@ -176,7 +192,8 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
         cluster_info,
         workloads,
         dns,
-        (notes, node_images),
+        (notes, node_images, absent),
+        webhooks,
         tokens,
         certs,
         conversion,
@@ -187,7 +204,8 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
         Box::pin(cluster_info(&client)),
         Box::pin(workloads(&client)),
         Box::pin(cluster_dns::look(&client)),
-        Box::pin(notes_and_images),
+        Box::pin(by_origin),
+        Box::pin(webhooks::unreachable(paths, &client, is_direct)),
         Box::pin(own_tokens(&client)),
         Box::pin(uploaded_certs(&client)),
         Box::pin(conversion),
@@ -206,6 +224,9 @@ async fn view(paths: &Paths, address: SocketAddr, converts: bool) -> Result<ApiV
         })
     });
     Ok(ApiView {
+        forbids_admin,
+        unreachable_webhooks: seen("admission webhooks", webhooks),
+        absent_objects: seen("the objects of kubeadm and the add-ons", absent),
         nodes: seen("nodes", nodes),
         endpoints: seen("the API's endpoints", endpoints),
         kubeadm: seen("kubeadm-config", kubeadm),
@@ -231,24 +252,19 @@ fn is_adopted(notes: &Result<Option<BTreeMap<String, String>>, KubeError>) -> bo
 }
 
 /// A client with permission to read everything. While kubeadm is still configuring a new cluster, the user in admin.conf has no permissions. The host
-/// that bootstrapped the cluster has super-admin.conf for that time.
+/// that bootstrapped the cluster has super-admin.conf for that time. Also returns whether admin.conf is forbidden.
 async fn administrator(
     paths: &Paths,
     client: Client,
     address: SocketAddr,
-) -> Result<Client, ActionError> {
-    if !paths.kubernetes("super-admin.conf").exists() {
-        return Ok(client);
-    }
+) -> Result<(Client, bool), ActionError> {
     // Its limit is never extended: the observation continues without a response.
     let forbidden = match client.get("/api/v1/namespaces/kube-system", PATIENCE).await {
         Err(err) => matches!(err.reason(), Some(Reason::Forbidden)),
         Ok(_) => false,
     };
-    if forbidden {
-        return clients::api(paths, "super-admin.conf", address);
-    }
-    Ok(client)
+    let other = forbidden.then(|| clients::api(paths, "super-admin.conf", address));
+    Ok((other.and_then(Result::ok).unwrap_or(client), forbidden))
 }
 
 fn waits<T>(readyz: &Readyz) -> Seen<T> {

@@ -3,6 +3,7 @@
 use quorate_backup::store::Store;
 use quorate_plan::{restore::RestoreRecord, schedule::ScheduledBackups};
 
+use super::usable::has_content;
 use crate::{
     durable::{self, FileError},
     paths::Paths,
@@ -17,8 +18,13 @@ pub(crate) const RESTORE: &str = "restore.json";
 /// The systemd timer.
 pub(crate) const TIMER: &str = "quorate-backup.timer";
 
+/// The unit that it starts.
+pub(crate) const SERVICE: &str = "quorate-backup.service";
+
 pub(crate) fn look(paths: &Paths) -> Result<Option<Box<ScheduledBackups>>, FileError> {
-    let Some(mut own) = durable::read_json::<Box<ScheduledBackups>>(&paths.state(SCHEDULE))? else {
+    let Some(mut own) =
+        durable::read_derived_json::<Box<ScheduledBackups>>(&paths.state(SCHEDULE))?
+    else {
         return Ok(None);
     };
     if let Some(mark) = super::mark(paths)? {
@@ -31,7 +37,9 @@ pub(crate) fn look(paths: &Paths) -> Result<Option<Box<ScheduledBackups>>, FileE
             .map_err(FileError::new("read", &store.folder))?;
         own.stored = records.into_iter().map(|record| record.summary).collect();
     }
-    own.enabled = paths.unit("timers.target.wants").join(TIMER).is_symlink();
+    own.enabled = paths.unit("timers.target.wants").join(TIMER).is_symlink()
+        && has_content(&paths.unit(TIMER))?
+        && has_content(&paths.unit(SERVICE))?;
     own.failure = durable::read_text(&paths.state(FAILURE))?;
     Ok(Some(own))
 }

@@ -12,7 +12,7 @@ use quorate_plan::{
 };
 use serde::Deserialize;
 
-use super::{certificate_digest, no_answer, patience};
+use super::{certificate_digest, no_answer, patience, usable};
 use crate::{
     balancer::{SOCKET, Status, status},
     durable::{self, FileError},
@@ -48,7 +48,7 @@ fn default_socket() -> PathBuf {
 }
 
 pub(super) async fn look(paths: &Paths) -> Seen<Option<Balancer>> {
-    let config: Config = match durable::read_json(&paths.balancer()) {
+    let config: Config = match durable::read_derived_json(&paths.balancer()) {
         Ok(Some(config)) => config,
         Ok(None) => return Seen::now(None),
         Err(err) => return Seen::Unknown(no_answer("the balancer's configuration", &err)),
@@ -109,10 +109,32 @@ fn ca(paths: &Paths, config: &Config) -> Result<Option<String>, FileError> {
     }
 }
 
-/// The hash in the name of the binary that the unit starts. Empty if that is not a Quorate binary.
+/// The hash in the name of the binary that the unit starts. Empty if that is not a Quorate binary, or is lost.
 fn binary(paths: &Paths) -> Result<String, FileError> {
     let unit = durable::read_text(&paths.unit("quorate-lb.service"))?.unwrap_or_default();
-    Ok(binary_of_unit(&unit).unwrap_or_default().to_owned())
+    let hash = binary_of_unit(&unit).unwrap_or_default();
+    let is_lost =
+        paths.is_host() && !usable::has_content(&paths.binaries().join(format!("quorate-{hash}")))?;
+    Ok(if is_lost {
+        String::new()
+    } else {
+        hash.to_owned()
+    })
+}
+
+/// The files without which a configured load balancer does not start.
+pub(super) fn needed_files(paths: &Paths) -> Result<Vec<String>, FileError> {
+    const UNIT: &str = "/etc/systemd/system/quorate-lb.service";
+    let Some(config) = durable::read_derived_json::<Config>(&paths.balancer())? else {
+        return Ok(Vec::new());
+    };
+    let unit = durable::read_text(&paths.at(UNIT))?.unwrap_or_default();
+    let program = binary_of_unit(&unit).map(|hash| format!("/var/lib/quorate/bin/quorate-{hash}"));
+    let ca = config.health.ca_file.map(|file| file.display().to_string());
+    Ok([Some(UNIT.to_owned()), program, ca]
+        .into_iter()
+        .flatten()
+        .collect())
 }
 
 /// The hash in the name of the program that this unit starts, if it is a Quorate binary.

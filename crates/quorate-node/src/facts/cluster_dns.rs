@@ -33,7 +33,7 @@ pub(super) async fn look(client: &Client) -> Result<(ClusterDns, Option<u32>), N
         Box::pin(client.get(DNS, patience())),
         Box::pin(client.list(CORDONED, patience())),
     );
-    let (mut all, mut drained) = (BTreeSet::new(), BTreeSet::new());
+    let (mut all, mut drained, mut draining) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for node in cordoned?.items {
         let Some(name) = node["metadata"]["name"].as_str() else {
             continue;
@@ -41,6 +41,8 @@ pub(super) async fn look(client: &Client) -> Result<(ClusterDns, Option<u32>), N
         let noted = node["metadata"]["annotations"][DRAINED].as_str();
         if noted.is_some_and(|noted| !noted.starts_with("begun")) {
             drained.insert(name.parse()?);
+        } else if noted.is_some() {
+            draining.insert(name.parse()?);
         }
         all.insert(name.parse()?);
     }
@@ -50,6 +52,7 @@ pub(super) async fn look(client: &Client) -> Result<(ClusterDns, Option<u32>), N
         nodes: pods.nodes,
         pinned: present(deployment)?.is_some_and(|deployment| is_pinned(&deployment)),
         cordoned: all,
+        draining,
         drained,
     };
     Ok((dns, has_pods.then_some(pods.ready)))

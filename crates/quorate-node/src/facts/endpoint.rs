@@ -4,10 +4,11 @@ use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::future::{join_all, select_ok};
+use quorate_base::timeouts::scaled;
 use quorate_plan::{
     Missing, Seen,
     observation::{EndpointAnswer, EndpointName, EndpointView},
@@ -48,12 +49,21 @@ pub(super) async fn look(
     };
     // A client of a name with several addresses tries one after the other. So the best answer counts.
     let answers = resolves.iter().map(|to| answer(paths, endpoint, *to));
+    let began = Instant::now();
     let answers = join_all(answers).await.into_iter();
     let answer = answers.max_by_key(worth).unwrap_or(EndpointAnswer::Nobody);
+    let is_late = answer == EndpointAnswer::Nobody && began.elapsed() >= patience();
+    let connect = |to: &IpAddr| timeout(patience() / 4, TcpStream::connect((*to, endpoint.port)));
+    let only_connects = is_late
+        && join_all(resolves.iter().map(connect))
+            .await
+            .iter()
+            .any(|one| matches!(one, Ok(Ok(_))));
     let lines = hosts_file::others(paths, &endpoint.host);
     Seen::now(Some(EndpointView {
         resolves,
         answer,
+        only_connects,
         hosts_lines: super::seen("lines of /etc/hosts", lines),
     }))
 }
@@ -121,7 +131,7 @@ pub(super) async fn dns(paths: &Paths, server: Option<IpAddr>) -> Seen<Option<BT
 }
 
 /// Whether a CNI plugin is configured. A pod network does that when it starts on a host.
-fn has_pod_network(paths: &Paths) -> bool {
+pub(crate) fn has_pod_network(paths: &Paths) -> bool {
     let configured = |entry: std::io::Result<std::fs::DirEntry>| {
         entry.is_ok_and(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
     };
@@ -139,7 +149,7 @@ async fn ask(server: SocketAddr, name: &str) -> Result<BTreeSet<IpAddr>, String>
             ask_once(server, query, id).await
         })
     });
-    match timeout(ANSWER_WITHIN, select_ok(queries)).await {
+    match timeout(scaled(ANSWER_WITHIN), select_ok(queries)).await {
         Ok(Ok((found, _))) => Ok(found),
         Ok(Err(err)) if err.kind() == std::io::ErrorKind::HostUnreachable => Err(format!(
             "{err}: a firewall may reject forwarded packets of the pod network"

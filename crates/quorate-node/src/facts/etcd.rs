@@ -23,19 +23,23 @@ pub(super) fn client(
     client.map(Some).map_err(|err| no_answer("etcd", &err))
 }
 
+/// The member's state, and whether it answers no client because it has no leader.
 pub(super) async fn look(
     client: &Result<Option<Client>, Missing>,
     manifests: &Seen<BTreeMap<String, Manifest>>,
     session_cache: &SessionCache,
-) -> Seen<Option<EtcdView>> {
+) -> (Seen<Option<EtcdView>>, bool) {
     let (client, manifests) = match (client.as_ref().map_err(Missing::clone), manifests.get()) {
         (Ok(Some(client)), Ok(manifests)) => (client, manifests),
-        (Ok(None), _) => return Seen::now(None),
-        (Err(missing), _) | (_, Err(missing)) => return Seen::Unknown(missing),
+        (Ok(None), _) => return (Seen::now(None), false),
+        (Err(missing), _) | (_, Err(missing)) => return (Seen::Unknown(missing), false),
     };
     match counted(client, manifests, session_cache).await {
-        Ok(view) => Seen::now(Some(view)),
-        Err(err) => Seen::Unknown(no_answer("etcd", &err)),
+        Ok(view) => (Seen::now(Some(view)), false),
+        Err(err) => (
+            Seen::Unknown(no_answer("etcd", &err)),
+            metrics::lacks_leader(manifests).await,
+        ),
     }
 }
 

@@ -21,7 +21,7 @@ const UNITS: [&str; 4] = [
 ];
 
 /// The kubelet's configuration file, which kubeadm writes.
-const CONFIGURATION: &str = "/var/lib/kubelet/config.yaml";
+pub(super) const CONFIGURATION: &str = "/var/lib/kubelet/config.yaml";
 
 /// The environment variable with kubeadm's arguments.
 const TOLD: &str = "KUBELET_KUBEADM_ARGS";
@@ -100,7 +100,7 @@ pub(crate) fn environment(
 }
 
 /// The text of the unit, then of its drop-ins sorted by name. Of several files with the same name, only the one with the highest precedence counts.
-fn units(paths: &Paths, name: &str) -> Result<Vec<String>, FileError> {
+pub(super) fn units(paths: &Paths, name: &str) -> Result<Vec<String>, FileError> {
     let mut unit: Option<PathBuf> = None;
     let mut drop_ins: BTreeMap<std::ffi::OsString, PathBuf> = BTreeMap::new();
     for folder in UNITS {

@@ -115,9 +115,12 @@ pub(super) fn look(paths: &Paths) -> Result<Pods, FileError> {
             .into_iter()
             .find(|own| name.strip_suffix(".yaml") == Some(own));
         let pod = durable::read_text(&path)
+            .map(|text| {
+                text.filter(|text| own.is_none() || !super::usable::is_blank(text.as_bytes()))
+            })
             .and_then(|text| text.map(|text| Pod::read(&path, &text)).transpose());
         match (own, pod) {
-            // The file was removed in the meantime, or is a dangling link.
+            // The file was removed in the meantime, is a dangling link, or has lost its content.
             (_, Ok(None)) => {}
             (Some(own), Ok(Some(pod))) => match pod.describe(&path) {
                 Ok(mut manifest) => {

@@ -81,6 +81,16 @@ pub(crate) async fn applied(address: SocketAddr) -> Option<u64> {
     (value(HAS_LEADER)? > 0.0).then_some(value(APPLIED)? as u64)
 }
 
+/// Whether the member runs and knows no leader. It serves its metrics before it serves clients.
+pub(super) async fn lacks_leader(manifests: &BTreeMap<String, Manifest>) -> bool {
+    let Some(address) = manifests.get("etcd").and_then(address) else {
+        return false;
+    };
+    // A member that hangs has used up the usual time limit already.
+    let text = tokio::time::timeout(super::patience() / 4, get(address)).await;
+    matches!(text, Ok(Ok(text)) if samples(&text, HAS_LEADER).any(|(_, value)| value < 1.0))
+}
+
 /// The address at which an etcd with this manifest serves its metrics without TLS.
 pub(crate) fn address(etcd: &Manifest) -> Option<SocketAddr> {
     etcd.flag("listen-metrics-urls")?

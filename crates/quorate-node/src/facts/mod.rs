@@ -8,6 +8,7 @@ pub(crate) mod backups;
 mod balancer;
 mod began;
 mod blocked;
+pub(crate) mod broken_files;
 mod cluster_dns;
 mod component_http;
 mod connections;
@@ -34,6 +35,8 @@ mod runtime;
 mod session_cache;
 pub(crate) mod static_pods;
 mod stored;
+pub(crate) mod usable;
+pub(crate) mod webhooks;
 
 use std::{
     collections::BTreeMap,
@@ -47,6 +50,7 @@ use quorate_plan::{
     observation::{
         Bootstrap, DryRun, EtcdData, HostFacts, HostMark, HostReport, Look, MemberMark, StaticPod,
     },
+    seen::Why,
 };
 use tokio::time::timeout;
 
@@ -69,6 +73,7 @@ pub(crate) use conversion::{
     CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
 };
 pub(crate) use conversion_api::unsigned;
+pub(crate) use endpoint::has_pod_network;
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
 pub(crate) use held::KUBELET;
@@ -78,6 +83,7 @@ pub(crate) use manifests::{copies_of, manifests, parse as parse_manifest};
 #[cfg(test)]
 pub(crate) use metrics::tests::etcd as etcd_with_metrics;
 pub(crate) use metrics::{address as metrics_address, applied as etcd_applied};
+pub(crate) use node_images::tolerates;
 pub(crate) use objects::list;
 pub(crate) use outdated::look as components;
 pub(crate) use pki::{
@@ -91,6 +97,10 @@ pub(crate) use runtime::{
 };
 pub(crate) use session_cache::SessionCache;
 
+/// How the reasons for a missed time limit begin.
+const NO_ANSWER: &str = "no answer within";
+const NOT_READ: &str = "not read within";
+
 /// Time limit for files. Reading them takes milliseconds, but has to wait under heavy load.
 const FILES_WITHIN: Duration = Duration::from_secs(5);
 /// Time limit for a list from the API. Lists grow with the cluster.
@@ -98,7 +108,7 @@ pub(crate) const LISTS_WITHIN: Duration = Duration::from_secs(6);
 
 /// [`LISTS_WITHIN`], or more in an observation of an overloaded control plane.
 fn lists_within() -> Duration {
-    LISTS_WITHIN + overload::extra()
+    overload::limit(LISTS_WITHIN)
 }
 
 /// Collects everything about this host. `binary` is the hash of the running binary. `session_cache` has what earlier observations of the same session have
@@ -109,15 +119,44 @@ pub(crate) async fn report(
     binary: &str,
     session_cache: &SessionCache,
 ) -> HostReport {
-    let collected = Box::pin(collect(paths, look, binary, session_cache));
-    let looked = async {
+    let once = || async {
+        let collected = Box::pin(collect(paths, look, binary, session_cache));
+        let is_usual = overload::extra().is_zero();
         // On an overloaded host, a low priority would only use up the time limits.
-        match paths.is_host() && overload::extra().is_zero() {
+        let report = match paths.is_host() && is_usual {
             true => priority::lowered(collected).await,
             false => collected.await,
-        }
+        };
+        (report, is_usual)
     };
-    session_cache.overload.scope(Instant::now(), looked).await
+    let overload = &session_cache.overload;
+    let (report, was_usual) = overload.scope(Instant::now(), once()).await;
+    if !(was_usual && is_slow(&report.facts)) {
+        return report;
+    }
+    overload.note_slow_host(Instant::now());
+    overload.scope(Instant::now(), once()).await.0
+}
+
+/// Whether a fact of the host itself has missed its time limit.
+fn is_slow(facts: &HostFacts) -> bool {
+    let missing = [
+        facts.units.get().err(),
+        facts.booting.get().err(),
+        facts.images.get().err(),
+        facts.machine.get().err(),
+        facts.pki.get().err(),
+        facts.broken_files.get().err(),
+    ];
+    let is_late = |detail: &str| {
+        [NO_ANSWER, NOT_READ]
+            .iter()
+            .any(|words| detail.starts_with(words))
+    };
+    missing
+        .iter()
+        .flatten()
+        .any(|one| matches!(&one.why, Why::NoAnswer { detail } if is_late(detail)))
 }
 
 async fn collect(
@@ -140,7 +179,7 @@ async fn collect(
         let own_etcd = etcd::client(paths, &with_etcd);
         let connected = own_etcd.as_ref().ok().and_then(Option::as_ref);
         let converts = look.conversion.is_some();
-        let (etcd, api) = tokio::join!(
+        let ((etcd, lacks_leader), api) = tokio::join!(
             Box::pin(etcd::look(&own_etcd, &with_etcd, session_cache)),
             Box::pin(api::look(paths, &with_api, connected, converts)),
         );
@@ -149,7 +188,7 @@ async fn collect(
         session_cache
             .overload
             .note(began.elapsed(), has_leader, Instant::now());
-        (etcd, api)
+        (etcd, lacks_leader, api)
     };
     let (
         files,
@@ -159,7 +198,7 @@ async fn collect(
         booting,
         endpoint,
         dns,
-        (etcd, api),
+        (etcd, etcd_lacks_leader, api),
         balancer,
         conversion,
         old_address,
@@ -171,6 +210,7 @@ async fn collect(
         backups,
         restore,
         maintenance,
+        broken_files,
     ) = tokio::join!(
         Box::pin(files(paths, binary, session_cache)),
         etcd_volume::look(paths, &tools, look.etcd_device.as_ref()),
@@ -197,6 +237,7 @@ async fn collect(
         blocking("scheduled backups", paths, backups::look),
         blocking("the last restore", paths, backups::restore),
         blocking("upgrades and maintenance", paths, maintenance::look),
+        blocking("the files for the next boot", paths, broken_files::look),
     );
     let etcd = static_pods::with_cause(etcd, &static_pods, "etcd");
     let api = static_pods::with_cause(api, &static_pods, "kube-apiserver");
@@ -243,7 +284,9 @@ async fn collect(
             manifest_faults,
             rendered,
             kubeconfigs,
+            broken_files,
             etcd_data,
+            etcd_lacks_leader,
             etcd_free_bytes,
             held_mounts,
             etcd_volume,
@@ -479,11 +522,12 @@ async fn blocking<T: Send + 'static, E: std::error::Error + 'static>(
 ) -> Seen<T> {
     let paths = paths.clone();
     let read = tokio::task::spawn_blocking(move || seen(what, look(&paths)));
-    match timeout(FILES_WITHIN, read).await {
+    let within = overload::limit(FILES_WITHIN);
+    match timeout(within, read).await {
         Ok(read) => read.expect("reading files does not panic"),
         Err(_) => Seen::Unknown(Missing::no_answer(
             what,
-            format!("not read within {} s", FILES_WITHIN.as_secs()),
+            format!("{NOT_READ} {} s", within.as_secs()),
         )),
     }
 }
@@ -494,7 +538,7 @@ async fn in_time<T>(what: &str, look: impl Future<Output = Seen<T>>) -> Seen<T> 
         Ok(seen) => seen,
         Err(_) => Seen::Unknown(Missing::no_answer(
             what,
-            format!("no answer within {} s", patience().as_secs()),
+            format!("{NO_ANSWER} {} s", patience().as_secs()),
         )),
     }
 }

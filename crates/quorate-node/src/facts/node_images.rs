@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_kube::{Client, KubeError};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{cluster_dns::DNS, lists_within, objects::list, patience};
 use crate::shown;
@@ -73,10 +73,12 @@ impl Labels {
         let selected = pod["nodeSelector"].as_object().into_iter().flatten();
         let required = &pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
             ["nodeSelectorTerms"];
-        tolerates(pod)
-            && selected
-                .into_iter()
-                .all(|(key, value)| self.labels.get(key).map(String::as_str) == value.as_str())
+        tolerates(
+            &pod["tolerations"],
+            &json!({ "key": TAINT.0, "effect": TAINT.1 }),
+        ) && selected
+            .into_iter()
+            .all(|(key, value)| self.labels.get(key).map(String::as_str) == value.as_str())
             && (required.is_null() || list(required).any(|term| self.fits(term)))
     }
 
@@ -112,26 +114,22 @@ fn holds(expression: &Value, label: Option<&str>) -> bool {
     }
 }
 
-fn tolerates(pod: &Value) -> bool {
-    let (key, effect) = TAINT;
-    list(&pod["tolerations"]).any(|toleration| {
-        let says = |field: &str, wanted: &str| {
-            let value = toleration[field].as_str().unwrap_or_default();
-            value.is_empty() || value == wanted
-        };
+/// Whether one of a pod's tolerations matches the taint.
+pub(crate) fn tolerates(tolerations: &Value, taint: &Value) -> bool {
+    list(tolerations).any(|toleration| {
+        // The API omits empty strings.
+        let own = |field: &str| toleration[field].as_str().unwrap_or_default();
+        let is_equal = |field: &str| own(field) == taint[field].as_str().unwrap_or_default();
         let exists = toleration["operator"] == "Exists";
-        // An empty key with `Exists` tolerates every taint. kubeadm's taint has no value.
-        let value = toleration["value"].as_str().unwrap_or_default();
-        let key_fits = toleration["key"].as_str() == Some(key)
-            || (exists && toleration["key"].as_str().unwrap_or_default().is_empty());
-        key_fits && says("effect", effect) && (exists || value.is_empty())
+        (is_equal("key") || (exists && own("key").is_empty()))
+            && (is_equal("effect") || own("effect").is_empty())
+            && (exists || is_equal("value"))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn node() -> Labels {
         Labels::of(&json!({ "metadata": { "name": "cp-1", "labels": {

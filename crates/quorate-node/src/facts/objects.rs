@@ -1,11 +1,14 @@
 //! What all readers of API objects share.
 
+use std::collections::BTreeSet;
+
+use futures_util::future::try_join_all;
 use quorate_kube::{Client, KubeError};
-use quorate_plan::name::NameError;
+use quorate_plan::{name::NameError, observation::Owner};
 use serde_json::Value;
 
-use super::patience;
-use crate::clients::present;
+use super::{lists_within, patience, pki};
+use crate::{clients::present, paths::Paths};
 
 /// Why a cluster's nodes are unknown.
 #[derive(Debug, thiserror::Error)]
@@ -32,4 +35,42 @@ pub(super) async fn config_map(
 ) -> Result<Option<Value>, KubeError> {
     let path = format!("/api/v1/namespaces/{namespace}/configmaps/{name}");
     present(client.get(&path, patience()).await)
+}
+
+/// The objects of kubeadm and the add-ons that do not exist.
+pub(super) async fn absent(paths: &Paths, client: &Client) -> Result<BTreeSet<String>, KubeError> {
+    let is_needed = |owner: &Owner| {
+        *owner != Owner::KubeletClient
+            || pki::lacks_group(&paths.pki("apiserver-kubelet-client.crt"))
+    };
+    let mut reads = Vec::new();
+    for object in Owner::ALL
+        .into_iter()
+        .filter(is_needed)
+        .flat_map(Owner::objects)
+    {
+        reads.push(async move {
+            let found = present(client.get(&path(object), lists_within()).await)?;
+            Ok::<_, KubeError>(found.is_none().then(|| (*object).to_owned()))
+        });
+    }
+    Ok(try_join_all(reads).await?.into_iter().flatten().collect())
+}
+
+/// The path of one of [`Owner::objects`].
+fn path(object: &str) -> String {
+    let mut parts = object.rsplit('/');
+    let (name, kind) = (
+        parts.next().unwrap_or_default(),
+        parts.next().unwrap_or_default(),
+    );
+    let group = if kind.contains("role") {
+        "/apis/rbac.authorization.k8s.io"
+    } else {
+        "/api"
+    };
+    match parts.next() {
+        Some(namespace) => format!("{group}/v1/namespaces/{namespace}/{kind}s/{name}"),
+        None => format!("{group}/v1/{kind}s/{name}"),
+    }
 }

@@ -9,17 +9,17 @@ use std::{
 use base64::Engine as _;
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
-    observation::{Certificate, Pki},
+    observation::{Certificate, FileFault, Pki},
     secrets,
 };
 use rustls_pki_types::CertificateDer;
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use x509_parser::{
     extensions::{GeneralName, ParsedExtension},
     prelude::X509Certificate,
 };
 
-use super::outdated;
+use super::{outdated, usable};
 use crate::{
     durable::{self, FileError},
     paths::Paths,
@@ -50,10 +50,7 @@ pub(crate) const KUBECONFIGS: [&str; 5] = [
 ];
 
 pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
-    let there: BTreeSet<&str> = CA_FILES
-        .into_iter()
-        .filter(|name| paths.pki(name).exists())
-        .collect();
+    let there = usable_ca_files(paths)?;
     // A worker only has the cluster's CA certificate.
     let missing = if there.is_empty() || there == ["ca.crt"].into() {
         BTreeSet::new()
@@ -67,7 +64,9 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
     let mut certificates = BTreeMap::new();
     for leaf in LEAVES {
         let name = format!("{leaf}.crt");
-        if let Some(certificate) = read_certificate(&paths.pki(&name))? {
+        if let Some(certificate) = read_certificate(&paths.pki(&name))?
+            && usable::is_pem(&paths.pki(&format!("{leaf}.key")))?
+        {
             certificates.insert(format!("pki/{name}"), certificate);
         }
     }
@@ -90,9 +89,17 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
     })
 }
 
+fn usable_ca_files(paths: &Paths) -> Result<BTreeSet<&'static str>, FileError> {
+    let mut found = BTreeSet::new();
+    for name in CA_FILES {
+        found.extend(usable::is_pem(&paths.pki(name))?.then_some(name));
+    }
+    Ok(found)
+}
+
 /// Digest of the public files of the CA set. `None`: the set is incomplete; the private keys are part of it.
 pub(crate) fn authority_digest(paths: &Paths) -> Result<Option<String>, FileError> {
-    if CA_FILES.iter().any(|name| !paths.pki(name).exists()) {
+    if usable_ca_files(paths)?.len() < CA_FILES.len() {
         return Ok(None);
     }
     let mut digest = Sha256::new();
@@ -111,12 +118,14 @@ pub(crate) fn authority_digest(paths: &Paths) -> Result<Option<String>, FileErro
     Ok(Some(hex(&digest.finalize())))
 }
 
-/// SHA-256 hash of a certificate in DER, in hexadecimal. `None`: the file does not exist.
+/// SHA-256 hash of a certificate in DER, in hexadecimal. `None`: there is no valid file.
 pub(crate) fn certificate_digest(path: &Path) -> Result<Option<String>, FileError> {
     let Some(bytes) = durable::read(path)? else {
         return Ok(None);
     };
-    Ok(Some(hex(&Sha256::digest(first(path, &bytes)?))))
+    Ok(first(path, &bytes)
+        .ok()
+        .map(|der| hex(&Sha256::digest(der))))
 }
 
 /// The hash of a CA's public key, by which kubeadm identifies the CA.
@@ -129,11 +138,17 @@ pub(crate) fn public_key_hash(path: &Path, bytes: &[u8]) -> Result<String, FileE
     ))
 }
 
-/// The expiry and the names of a leaf certificate. `None`: the file does not exist.
+/// The expiry and the names of a leaf certificate. `None`: there is no valid file.
 pub(crate) fn read_certificate(path: &Path) -> Result<Option<Certificate>, FileError> {
-    durable::read(path)?
-        .map(|bytes| parse_certificate(path, &bytes))
-        .transpose()
+    Ok(durable::read(path)?.and_then(|bytes| parse_certificate(path, &bytes).ok()))
+}
+
+/// Whether a client certificate is known to name no group.
+pub(super) fn lacks_group(path: &Path) -> bool {
+    let bytes = durable::read(path).ok().flatten().unwrap_or_default();
+    first(path, &bytes).is_ok_and(|der| {
+        x509(path, &der).is_ok_and(|one| one.subject().iter_organization().next().is_none())
+    })
 }
 
 /// Like [`read_certificate`], for PEM in memory.
@@ -198,16 +213,44 @@ pub(crate) fn issued_by(
     })
 }
 
-/// The client certificate that a kubeconfig contains or refers to, as PEM. `None`: the file does not exist, or has no client certificate.
+/// The client certificate that a kubeconfig contains or refers to, as PEM. `None`: there is no valid one.
 pub(crate) fn kubeconfig_certificate(
     paths: &Paths,
     name: &str,
 ) -> Result<Option<Vec<u8>>, FileError> {
     let path = paths.kubernetes(name);
-    match Config::read(&path)? {
-        Some(config) => config.client_certificate(paths, &path),
-        None => Ok(None),
-    }
+    let Some(config) = Config::usable(&path)? else {
+        return Ok(None);
+    };
+    Ok(config
+        .client_certificate(paths, &path)?
+        .filter(|pem| parse_certificate(&path, pem).is_ok()))
+}
+
+/// What is wrong with a kubeconfig or with the certificate that it refers to, and the path of that file.
+pub(super) fn kubeconfig_fault(
+    paths: &Paths,
+    name: &str,
+) -> Result<Option<(String, FileFault)>, FileError> {
+    let folder = Path::new("/etc/kubernetes");
+    let (file, fault) = match Config::usable(&paths.kubernetes(name))? {
+        None => (
+            folder.join(name),
+            usable::fault(&paths.kubernetes(name), |_| false)?,
+        ),
+        Some(config) => {
+            let user = config.users.first().map(|named| &named.user);
+            let file = user
+                .filter(|user| user.client_certificate_data.is_none())
+                .and_then(|user| user.client_certificate.as_ref());
+            let Some(file) = file.map(|file| folder.join(file)) else {
+                return Ok(None);
+            };
+            let fault = usable::pem_fault(&paths.at(&file))?;
+            (file, fault)
+        }
+    };
+    Ok(fault.map(|fault| (crate::shown::line(&file.to_string_lossy()), fault)))
 }
 
 /// The first certificate in a text. The file may also contain its key, as the kubelet's rotated files do.
@@ -226,7 +269,7 @@ fn x509<'a>(path: &Path, der: &'a [u8]) -> Result<X509Certificate<'a>, FileError
 pub(super) fn kubeconfigs(paths: &Paths) -> Result<BTreeMap<String, String>, FileError> {
     let mut found = BTreeMap::new();
     for name in KUBECONFIGS {
-        if let Some(config) = Config::read(&paths.kubernetes(name))? {
+        if let Some(config) = Config::usable(&paths.kubernetes(name))? {
             found.insert(name.to_owned(), crate::shown::line(config.server()));
         }
     }
@@ -287,6 +330,8 @@ struct NamedUser {
 #[serde(rename_all = "kebab-case")]
 struct User {
     client_certificate_data: Option<String>,
+    client_key_data: Option<IgnoredAny>,
+    client_key: Option<IgnoredAny>,
     client_certificate: Option<std::path::PathBuf>,
 }
 
@@ -299,6 +344,20 @@ impl Config {
         serde_saphyr::from_str(&text)
             .map(Some)
             .map_err(|_| FileError::senseless(path, "it is not a kubeconfig"))
+    }
+
+    /// `None`: the file is missing, empty, invalid or cut off.
+    fn usable(path: &Path) -> Result<Option<Self>, FileError> {
+        let config: Option<Self> =
+            durable::read_text(path)?.and_then(|text| serde_saphyr::from_str(&text).ok());
+        let has_key = |NamedUser { user }: &NamedUser| {
+            user.client_certificate_data.is_none()
+                || user.client_key_data.is_some()
+                || user.client_key.is_some()
+        };
+        Ok(config.filter(|config| {
+            !config.server().is_empty() && config.users.first().is_some_and(has_key)
+        }))
     }
 
     fn servers(&self) -> BTreeSet<String> {
@@ -364,7 +423,7 @@ mod tests {
         let worker = look(&machine.paths).unwrap();
         assert!(worker.missing.is_empty() && worker.authority.is_none());
         assert!(worker.cluster_ca.is_some());
-        machine.write("/etc/kubernetes/pki/ca.key", "key");
+        machine.write("/etc/kubernetes/pki/ca.key", certificate(&[]));
         assert_eq!(look(&machine.paths).unwrap().missing.len(), 6);
         for name in CA_FILES {
             machine.write(&format!("/etc/kubernetes/pki/{name}"), certificate(&[]));
@@ -376,7 +435,11 @@ mod tests {
         let other = look(&machine.paths).unwrap().authority.unwrap();
         assert_ne!(digest, other, "another key is another authority");
         machine.write("/etc/kubernetes/pki/ca.crt", "not PEM");
-        assert!(look(&machine.paths).is_err());
+        let damaged = look(&machine.paths).unwrap();
+        assert_eq!(
+            (damaged.authority, damaged.missing),
+            (None, ["pki/ca.crt".to_owned()].into())
+        );
     }
 
     #[test]
@@ -421,12 +484,13 @@ mod tests {
             "/etc/kubernetes/pki/apiserver.crt",
             certificate(&["api.demo.internal", "10.0.0.1"]),
         );
+        machine.write("/etc/kubernetes/pki/apiserver.key", certificate(&[]));
         let data = base64::engine::general_purpose::STANDARD.encode(certificate(&["x"]));
         machine.write(
             "/etc/kubernetes/admin.conf",
             kubeconfig(
                 "https://api:6443",
-                &format!("client-certificate-data: {data}"),
+                &format!("client-certificate-data: {data}\n    client-key: admin.key"),
             ),
         );
         machine.write("/var/lib/kubelet/pki/current.pem", certificate(&["y"]));
@@ -449,8 +513,13 @@ mod tests {
         let servers = kubeconfigs(&machine.paths).unwrap();
         assert_eq!(servers["admin.conf"], "https://api:6443");
         assert_eq!(servers["kubelet.conf"], "https://10.0.0.1:6443");
-        machine.write("/etc/kubernetes/admin.conf", "a: [");
-        let err = kubeconfigs(&machine.paths).unwrap_err();
-        assert!(err.to_string().contains("admin.conf"), "{err}");
+        for text in ["a: [", "", "\0\0"] {
+            machine.write("/etc/kubernetes/admin.conf", text);
+            assert!(
+                !kubeconfigs(&machine.paths)
+                    .unwrap()
+                    .contains_key("admin.conf")
+            );
+        }
     }
 }

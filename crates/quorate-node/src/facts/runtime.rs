@@ -27,7 +27,13 @@ use crate::{
 };
 
 /// The systemd units whose state is reported.
-const UNITS: [&str; 4] = ["containerd", "kubelet", "quorate-lb", "quorate-keepalived"];
+const UNITS: [&str; 5] = [
+    "containerd",
+    "kubelet",
+    "quorate-lb",
+    "quorate-keepalived",
+    "quorate-shared-address-watchdog",
+];
 
 /// containerd's socket.
 pub(crate) const CONTAINERD: &str = "/run/containerd/containerd.sock";
@@ -74,7 +80,7 @@ pub(crate) struct Installed {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct InstalledFile {
-    size: u64,
+    pub(super) size: u64,
     modified_s: i64,
     modified_ns: i64,
     /// The target of a symbolic link.
@@ -289,7 +295,7 @@ pub(crate) async fn list_images(
 
 pub(super) async fn units(tools: &Tools) -> Seen<BTreeMap<String, Unit>> {
     in_time("units", async {
-        let show = Command::new("systemctl", patience())
+        let show = Command::new("systemctl", 2 * patience())
             .arg("show")
             .arg("--property=Id,LoadState,ActiveState,SubState,UnitFileState")
             .args(UNITS.map(|unit| format!("{unit}.service")));
@@ -307,7 +313,8 @@ pub(super) async fn booting(tools: &Tools, session_cache: &SessionCache) -> Seen
         return Seen::now(false);
     }
     in_time("systemd's state", async {
-        let show = Command::new("systemctl", patience()).args(["show", "--property=SystemState"]);
+        let show =
+            Command::new("systemctl", 2 * patience()).args(["show", "--property=SystemState"]);
         match tools.run(show).await.and_then(|out| out.text()) {
             Ok(text) if boots(&text) => Seen::now(true),
             Ok(_) => {

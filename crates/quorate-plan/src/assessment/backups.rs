@@ -1,10 +1,7 @@
 //! Scheduled backups that are missing or have failed.
 
-use super::Problem;
+use super::{Problem, ProblemKind};
 use crate::{Intent, Observation, schedule::BackupSchedule};
-
-/// The subject of these problems. They do not affect what runs.
-pub const BACKUPS: &str = "backups";
 
 pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
     if intent.spec.backups.is_none() && seen.backup_schedule(&intent.spec).is_none() {
@@ -25,10 +22,11 @@ pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
             Ok(None) => "there is no schedule".to_owned(),
             Err(missing) => missing.to_string(),
         };
-        Some(Problem {
-            on: BACKUPS.into(),
-            what: format!("on {node}, {fault}: run `quorate backup schedule`"),
-        })
+        Some(Problem::on(
+            ProblemKind::Backups,
+            "backups",
+            format!("on {node}, {fault}"),
+        ))
     };
     intent
         .spec

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Problem;
+use super::{Problem, ProblemKind};
 use crate::{
     Intent, NodeName, Observation,
     certificates::{KUBERNETES, RENEWABLE, SERVING},
@@ -43,11 +43,11 @@ impl Expiry {
         }
     }
 
-    /// What renews it. `None`: the kubelet does that itself.
+    /// What renews it. `None`: the kubelet does that itself, until it has expired.
     pub fn remedy(&self) -> Option<&'static str> {
         match (self.file.as_str(), self.external_ca) {
             _ if self.served => Some("it has not loaded pki/apiserver.crt, and its log shows why"),
-            ("kubelet.conf", false) => None,
+            ("kubelet.conf", false) if self.days_left >= 0 => None,
             ("kubelet.conf", true) => Some("your CA has to sign the kubelet's request"),
             (_, false) => Some("`quorate certs renew` renews it"),
             (_, true) => Some("`quorate certs csr --out DIR` writes the request for your CA"),
@@ -72,18 +72,26 @@ impl Expiry {
             (Some(left), URGENT_DAYS..PROBLEM_DAYS) => format!("expires {left}"),
             (Some(_), PROBLEM_DAYS..) => return None,
         };
-        let remedy = self.remedy().map(|remedy| format!(": {remedy}"));
-        Some(Problem {
-            on: self.node.to_string(),
-            what: format!("{} {when}{}", self.name(), remedy.unwrap_or_default()),
+        let kind = match self.days_left {
+            ..0 => ProblemKind::CertificateExpired,
+            0.. => ProblemKind::CertificateExpires,
+        };
+        let node = &self.node;
+        let problem = Problem::on_node(kind, node, format!("{} {when}", self.name()));
+        Some(match self.remedy() {
+            None => problem.by_hand(format!(
+                "the kubelet has not renewed it: read `journalctl -u kubelet` on {node}"
+            )),
+            Some(remedy) if self.served || self.external_ca => problem.by_hand(remedy),
+            Some(_) => problem,
         })
     }
 }
 
-/// The certificate that expires first, among all that were observed.
-pub(super) fn nearest(intent: &Intent, seen: &Observation) -> Option<Expiry> {
+/// For each node, the certificate that expires first.
+pub(super) fn first_of_each_node(intent: &Intent, seen: &Observation) -> Vec<Expiry> {
     let machines = intent.spec.machines();
-    machines.filter_map(|(node, ..)| on(node, seen)).min()
+    machines.filter_map(|(node, ..)| on(node, seen)).collect()
 }
 
 fn on(node: &NodeName, seen: &Observation) -> Option<Expiry> {

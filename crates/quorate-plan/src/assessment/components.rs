@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Judge;
+use super::{Judge, Problem, ProblemKind};
 use crate::{
     NodeName,
     observation::{HostFacts, StaticPod},
@@ -42,28 +42,50 @@ impl Judge<'_> {
             } else {
                 format!("does not start {}", names.join(", "))
             };
-            self.problem(node, format!("its kubelet {what}: {error}"));
+            self.problem(
+                ProblemKind::PodsNotStarted,
+                node,
+                format!("its kubelet {what}: {error}"),
+            );
         }
         for (file, name) in CONTROLLERS {
             match pods.get(file) {
                 Some(StaticPod::Failing { error }) => {
-                    self.problem(node, format!("{name} is unhealthy: {error}"));
+                    self.problem(
+                        ProblemKind::ComponentFails,
+                        node,
+                        format!("{name} is unhealthy: {error}"),
+                    );
                 }
                 // A host without an API server is reported as such.
                 None if pods.contains_key("kube-apiserver") => {
-                    self.problem(node, format!("{name} has no manifest"));
+                    self.note(
+                        Problem::on_node(
+                            ProblemKind::ComponentFails,
+                            node,
+                            format!("{name} has no manifest"),
+                        )
+                        .run("quorate apply"),
+                    );
                 }
                 Some(StaticPod::Running | StaticPod::NotStarted { .. }) | None => {}
             }
         }
         // Only this check knows why these do not respond.
         let answers = [
-            ("etcd", self.seen.etcd_at(node).is_ok()),
+            (
+                "etcd",
+                self.seen.etcd_at(node).is_ok() || facts.etcd_lacks_leader,
+            ),
             ("kube-apiserver", self.seen.api_at(node).is_ok()),
         ];
         for (file, answers) in answers {
             if let (Some(StaticPod::Failing { error }), false) = (pods.get(file), answers) {
-                self.problem(node, format!("{file} is not running: {error}"));
+                self.problem(
+                    ProblemKind::ComponentFails,
+                    node,
+                    format!("{file} is not running: {error}"),
+                );
             }
         }
         // Quorate cannot find out what an external load balancer checks.
@@ -73,8 +95,9 @@ impl Judge<'_> {
             && self.intent.spec.balancer == BalancerSpec::External
         {
             self.problem(
+                ProblemKind::ApiUnready,
                 node,
-                "kube-apiserver accepts connections but does not respond: a load balancer that only checks the port keeps sending clients there; let it check /readyz over HTTPS".into(),
+                "kube-apiserver accepts connections but does not respond: a load balancer that only checks the port keeps sending clients there; let it check /readyz over HTTPS",
             );
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Judge;
+use super::{Judge, Problem, ProblemKind};
 use crate::{
     NodeName,
     observation::{EndpointAnswer, EndpointView},
@@ -21,18 +21,32 @@ impl Judge<'_> {
             .chain(self.intent.spec.workers.keys())
         {
             match self.seen.host(node).and_then(|facts| facts.endpoint.get()) {
-                Ok(Some(view)) if view.resolves.is_empty() => {
-                    self.problem(node, format!("`{name}` does not resolve"))
+                Ok(Some(view)) if view.resolves.is_empty() && self.intent.spec.hosts_file => {
+                    let what = format!("`{name}` is not in /etc/hosts");
+                    self.note(
+                        Problem::on_node(ProblemKind::EndpointName, node, what)
+                            .run("quorate apply"),
+                    );
                 }
+                Ok(Some(view)) if view.resolves.is_empty() => self.problem(
+                    ProblemKind::EndpointName,
+                    node,
+                    format!("`{name}` does not resolve"),
+                ),
                 Ok(Some(view)) => match &view.answer {
                     EndpointAnswer::Apiserver(readyz) if readyz.ready => {}
                     EndpointAnswer::Apiserver(readyz) => self.problem(
+                        ProblemKind::EndpointSilent,
                         node,
                         format!("/readyz through {name} returns {}", readyz.status),
                     ),
                     EndpointAnswer::Nobody => {
                         let cause = self.why_silent(node, view).unwrap_or_default();
-                        self.problem(node, format!("{name} does not respond{cause}"));
+                        self.problem(
+                            ProblemKind::EndpointSilent,
+                            node,
+                            format!("{name} does not respond{cause}"),
+                        );
                     }
                     // The host is not in the cluster yet, which is reported separately.
                     EndpointAnswer::Unverified => {}
@@ -71,6 +85,9 @@ impl Judge<'_> {
             format!("here {source} points the name to {}", addresses.join(", "))
         } else if serves && managed_elsewhere {
             "the load balancer probably does not forward a node's connections to that node itself (no hairpin): see `quorate explain endpoint-hairpin`".to_owned()
+        } else if view.only_connects {
+            "it accepts this node's connections, so the node or an API server is too slow"
+                .to_owned()
         } else {
             "both use the same address: check this node's routes and the firewalls on the way"
                 .to_owned()
@@ -84,7 +101,8 @@ impl Judge<'_> {
         let (name, declared) = (&spec.endpoint.host, crate::bypass::declared(spec));
         for (node, bypass) in crate::bypass::found(self.intent, self.seen) {
             self.problem(
-                node,
+                ProblemKind::EndpointName,
+                &node,
                 format!("`{name}` has to point to {declared}, but points to {bypass}"),
             );
         }
@@ -140,7 +158,7 @@ impl Judge<'_> {
             })
             .collect();
         for what in told {
-            self.problem("endpoint", what);
+            self.note(Problem::on(ProblemKind::EndpointName, "endpoint", what));
         }
     }
 }

@@ -4,10 +4,12 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
+use super::hosts::too_little_for_etcd;
 use crate::{
-    Intent, NodeName, Observation, Quorum, bypass,
+    Intent, NodeName, Observation, Quorum, bypass, next_boot,
     observation::{StaticPod, Target},
     spec::BalancerSpec,
+    votes,
 };
 
 /// A role of the control plane, and the nodes that have it now.
@@ -36,6 +38,8 @@ pub enum Role {
     Scheduler,
     /// A pod of cluster DNS.
     ClusterDns,
+    /// A voter that has disk space, and everything that it needs at its next boot. Only listed if a voter does not.
+    LastingVoter,
 }
 
 impl fmt::Display for RoleHolders {
@@ -46,6 +50,7 @@ impl fmt::Display for RoleHolders {
             Role::ControllerManager => "the controller manager runs",
             Role::Scheduler => "the scheduler runs",
             Role::ClusterDns => "cluster DNS runs",
+            Role::LastingVoter => "etcd has disk space and survives a reboot",
         })?;
         let nodes: Vec<&str> = self.nodes.iter().map(NodeName::as_str).collect();
         match nodes.as_slice() {
@@ -86,7 +91,35 @@ pub(super) fn all(
         component(intent, seen, "kube-scheduler").of(Role::Scheduler),
     ];
     roles.extend(cluster_dns(intent, seen));
+    roles.extend(lasting(seen, quorum, &roles[0].nodes));
     roles
+}
+
+/// `None`: all healthy voters last.
+fn lasting(
+    seen: &Observation,
+    quorum: &Quorum,
+    voters: &BTreeSet<NodeName>,
+) -> Option<RoleHolders> {
+    let lasts = |node: &NodeName| {
+        let facts = seen.host(node).ok()?;
+        let starts =
+            next_boot::faults(facts).ok()?.is_empty() && !next_boot::has_expired_kubelet(facts);
+        Some(starts && too_little_for_etcd(facts).is_none())
+    };
+    let nodes: BTreeSet<NodeName> = voters
+        .iter()
+        .filter(|node| lasts(node) == Some(true))
+        .cloned()
+        .collect();
+    let unknown = voters.iter().filter(|node| lasts(node).is_none()).count();
+    let tolerates = |lasting| votes::tolerance(quorum.voter_count(), lasting);
+    let (least, most) = (tolerates(nodes.len()), tolerates(nodes.len() + unknown));
+    (nodes != *voters).then(|| RoleHolders {
+        role: Role::LastingVoter,
+        nodes,
+        tolerance: (least == most).then_some(least),
+    })
 }
 
 /// Number of further failures that every role tolerates. `None`: unknown.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::Judge;
+use super::{Judge, Problem, ProblemKind, names};
 use crate::{Intent, NodeName, Observation, Seen};
 
 /// A shared address, and the nodes that hold it.
@@ -13,27 +13,31 @@ use crate::{Intent, NodeName, Observation, Seen};
 pub struct SharedAddress {
     /// The address.
     pub address: IpAddr,
-    /// The control-plane nodes that hold the address. There is only one, unless they do not receive each other's VRRP packets.
+    /// The control-plane nodes that hold the address. In a healthy cluster there is one.
     pub holders: BTreeSet<NodeName>,
 }
 
 /// `None`: the control-plane nodes share no address.
 pub(super) fn held(intent: &Intent, seen: &Observation) -> Option<SharedAddress> {
     let address = intent.spec.shared_address()?;
-    // A node that the file no longer names may still hold it.
-    let holds = |node: &&NodeName| {
-        let facts = seen.host(node);
-        facts.is_ok_and(|facts| match &facts.sharing {
-            Seen::Known { value, .. } => value.share.as_ref().is_some_and(|share| share.holds),
-            Seen::Unknown(_) => false,
-        })
-    };
-    let holders = seen.hosts.keys().filter(holds).cloned().collect();
+    let holders = seen.holders();
     Some(SharedAddress { address, holders })
 }
 
-/// Whether several control-plane nodes could hold the address: they share it, and their load balancers forward to a working API server.
+/// Whether several control-plane nodes could hold the address: they share and redirect it, and their load balancers forward to a working API server.
 pub(super) fn several(intent: &Intent, seen: &Observation) -> bool {
+    // A holder without the redirection keeps the address, although only its own API server gets the clients.
+    let bypasses = |node: &NodeName| {
+        let sharing = seen.host(node).and_then(|facts| facts.sharing.get());
+        sharing.is_ok_and(|own| {
+            own.share
+                .as_ref()
+                .is_some_and(|share| share.active && !share.redirects)
+        })
+    };
+    if intent.spec.control_plane.keys().any(bypasses) {
+        return false;
+    }
     let could = |node: &&NodeName| {
         seen.host(node).is_ok_and(|facts| {
             let shares = match &facts.sharing {
@@ -72,6 +76,7 @@ impl Judge<'_> {
             };
             let Some(share) = &sharing.share else {
                 self.problem(
+                    ProblemKind::SharingDiffers,
                     node,
                     format!("the shared address {address} is not configured"),
                 );
@@ -82,11 +87,16 @@ impl Judge<'_> {
                 ("is stopped", share.active),
             ] {
                 if !is {
-                    self.problem(node, format!("keepalived {what}"));
+                    self.problem(
+                        ProblemKind::SharingDiffers,
+                        node,
+                        format!("keepalived {what}"),
+                    );
                 }
             }
             if !share.redirects {
                 self.problem(
+                    ProblemKind::SharingDiffers,
                     node,
                     format!("{address} is not redirected to the load balancer"),
                 );
@@ -95,31 +105,26 @@ impl Judge<'_> {
             let unexpected =
                 unexpected.filter(|peer| !self.intent.spec.control_plane.contains_key(*peer));
             for peer in unexpected {
-                self.problems.push(super::Problem {
-                    on: node.to_string(),
-                    what: format!(
-                        "keepalived: peer {peer} is not a control-plane node in the cluster file"
-                    ),
-                });
+                let what = format!(
+                    "keepalived: peer {peer} is not a control-plane node in the cluster file"
+                );
+                self.problem(ProblemKind::SharingDiffers, node, what);
             }
         }
-        let holders: Vec<&str> = shared.holders.iter().map(NodeName::as_str).collect();
-        match holders.as_slice() {
-            [_] => {}
-            [] if all_seen => {
-                self.problem(
-                    "endpoint",
-                    format!("{address}: no control-plane node holds it"),
-                );
-            }
+        match shared.holders.len() {
+            0 if all_seen => self.note(Problem::on(
+                ProblemKind::NoHolder,
+                "endpoint",
+                format!("{address}: no control-plane node holds it"),
+            )),
             // A node that was not observed may hold it.
-            [] => {}
-            several => {
-                let several = several.join(" and ");
-                self.problem(
-                    "endpoint",
-                    format!("{address}: held by {several}, which do not receive each other's VRRP packets"),
+            0 | 1 => {}
+            _ => {
+                let what = format!(
+                    "{address}: held by {}: keepalived has left it behind on one, or they do not receive each other's VRRP packets",
+                    names(&shared.holders)
                 );
+                self.note(Problem::on(ProblemKind::SeveralHolders, "endpoint", what));
             }
         }
     }

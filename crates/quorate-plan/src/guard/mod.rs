@@ -12,11 +12,11 @@ mod versions;
 
 pub(crate) use bootstrap::restartable;
 pub(crate) use member::{can_be_reset, like_the_control_plane_nodes};
-pub(crate) use remaining::near_quota;
 pub use remaining::{
     DISK_FREE_MIN, FSYNC_P99_MS_MAX, FSYNCS_MIN, QUOTA_PERCENT_MAX, RAFT_LAG_MAX,
     needed_for_snapshot, snapshot_reserve,
 };
+pub(crate) use remaining::{free_for_etcd, near_quota};
 pub(crate) use runtime::hosts_a_voter;
 pub use runtime::may_restart_runtime;
 pub use target::permit_infra;

@@ -163,7 +163,7 @@ pub(super) fn disk_full(node: &NodeName, facts: &HostFacts) -> Option<Refusal> {
 
 /// Free space on the file system that has etcd's data, in bytes. This is often a separate disk. Older reports do not contain the value; for those,
 /// the free space of `/var/lib` is used.
-fn free_for_etcd(facts: &HostFacts) -> Option<u64> {
+pub(crate) fn free_for_etcd(facts: &HostFacts) -> Option<u64> {
     match facts.etcd_free_bytes.get() {
         Ok(Some(free)) => Some(*free),
         Ok(None) => Some(facts.machine.get().ok()?.disk_free_bytes),

@@ -122,6 +122,15 @@ pub struct ApiView {
     /// When the certificate that it serves expires, in seconds since 1970. `None`: this was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_not_after: Option<i64>,
+    /// It does not treat the user in this host's admin.conf as an administrator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_admin: bool,
+    /// Admission webhooks that reject writes because they cannot be called: the name, and why.
+    #[serde(default = "none_recorded")]
+    pub unreachable_webhooks: Seen<BTreeMap<String, String>>,
+    /// The [objects](super::Owner::objects) that do not exist. Only observed in clusters that Quorate created, otherwise empty.
+    #[serde(default = "none_recorded")]
+    pub absent_objects: Seen<BTreeSet<String>>,
     /// Node objects.
     pub nodes: Seen<BTreeMap<NodeName, Node>>,
     /// Addresses of the `kubernetes` service. These are the API servers that consider themselves alive.
@@ -150,6 +159,11 @@ pub struct ApiView {
     pub conversion: Seen<Option<Box<ApiConversion>>>,
 }
 
+/// For records that were written before this was asked for.
+fn none_recorded<T: Default>() -> Seen<T> {
+    Seen::now(T::default())
+}
+
 /// Where cluster DNS runs, and where it could run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -163,9 +177,17 @@ pub struct ClusterDns {
     /// Those of them that Quorate has drained.
     #[serde(default)]
     pub drained: BTreeSet<NodeName>,
+    /// Those that Quorate has begun to drain.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub draining: BTreeSet<NodeName>,
 }
 
 impl ClusterDns {
+    /// Whether Quorate has taken this node out of service, and has not brought it back.
+    pub fn is_cordoned_by_quorate(&self, node: &NodeName) -> bool {
+        self.drained.contains(node) || self.draining.contains(node)
+    }
+
     /// For records that were written before this was asked for.
     fn not_recorded() -> Seen<Self> {
         Seen::Unknown(Missing::not_looked("where cluster DNS runs"))

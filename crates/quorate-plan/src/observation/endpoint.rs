@@ -15,6 +15,9 @@ pub struct EndpointView {
     pub resolves: BTreeSet<IpAddr>,
     /// What responds there.
     pub answer: EndpointAnswer,
+    /// No API server has responded in time, but the address accepts connections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_connects: bool,
     /// Lines of `/etc/hosts` with an address for the name, without those that Quorate manages.
     #[serde(default = "HostsLine::not_recorded")]
     pub hosts_lines: Seen<BTreeSet<HostsLine>>,

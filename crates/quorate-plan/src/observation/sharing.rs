@@ -1,9 +1,13 @@
 //! A control-plane node's part in the shared address.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use serde::{Deserialize, Serialize};
 
+use super::Observation;
 use crate::{NodeName, Seen};
 
 /// What this host has for a shared address.
@@ -35,10 +39,24 @@ pub struct Share {
     pub peers: BTreeMap<NodeName, IpAddr>,
     /// Whether keepalived's configuration is the one that Quorate wrote for this.
     pub intact: bool,
+    /// No unit runs that restores the redirection after a firewall reload. Earlier releases installed none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_watchdog: bool,
     /// Whether keepalived runs.
     pub active: bool,
     /// Whether the kernel redirects the port.
     pub redirects: bool,
     /// Whether this host has the address now.
     pub holds: bool,
+}
+
+impl Observation {
+    /// The hosts that hold the shared address. A node that the file no longer names may be among them.
+    pub fn holders(&self) -> BTreeSet<NodeName> {
+        let holds = |node: &&NodeName| {
+            let sharing = self.host(node).and_then(|facts| facts.sharing.get());
+            sharing.is_ok_and(|own| own.share.as_ref().is_some_and(|share| share.holds))
+        };
+        self.hosts.keys().filter(holds).cloned().collect()
+    }
 }

@@ -84,7 +84,8 @@ impl<'a> Host<'a> {
                 Why::NotLooked
                 | Why::NoAnswer { .. }
                 | Why::Unreadable { .. }
-                | Why::TooOld { .. } => Self::Unknown,
+                | Why::TooOld { .. }
+                | Why::Stray { .. } => Self::Unknown,
             },
             None => Self::Unknown,
         }

@@ -1,12 +1,13 @@
-//! Renews the certificates of control-plane nodes, one node after the other. This also works while the API does not respond, because its certificates
+//! Renews the certificates of control-plane nodes, one node after the other, and the expired ones of kubelets. This also works while the API does not respond, because its certificates
 //! have expired: only the hosts themselves are asked. No node is drained, because neither its API server nor its etcd restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{draft::Draft, preflight};
+use super::{draft::Draft, lost, preflight};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     certificates::{RENEWABLE, SignedCertificate},
+    next_boot,
     observation::HostFacts,
     state,
     step::{Reason, Step},
@@ -56,9 +57,50 @@ pub(super) fn renew(
             continue;
         };
         let title = format!("Renew the certificates of {node}");
-        draft.stage(seen, &title, None, vec![step]);
+        // Without its kubelet, the node's components would not start again.
+        let kubelet = lost::credentials(&intent.spec, node, Reason::Expires).filter(|_| {
+            signed.is_empty() && next_boot::has_expired_kubelet(facts) && next_boot::can_sign(facts)
+        });
+        draft.stage(
+            seen,
+            &title,
+            None,
+            kubelet.into_iter().chain([step]).collect(),
+        );
+    }
+    if nodes.is_empty() && signed.is_empty() {
+        workers(intent, seen, &mut draft);
     }
     draft.finish()
+}
+
+/// Kubelets renew their own certificates, but not after they have expired.
+fn workers(intent: &Intent, seen: &Observation, draft: &mut Draft) {
+    let spec = &intent.spec;
+    let expired = spec
+        .workers
+        .keys()
+        .filter(|node| seen.host(node).is_ok_and(next_boot::has_expired_kubelet));
+    let signer = spec
+        .control_plane
+        .keys()
+        .find(|node| seen.host(node).is_ok_and(next_boot::can_sign));
+    let Some(signer) = signer else { return };
+    let expired: Vec<&NodeName> = expired.collect();
+    lost::workers_credentials(spec, seen, draft, signer, &expired, &Reason::Expires);
+    let tokens = seen
+        .api()
+        .ok()
+        .flatten()
+        .and_then(|api| api.tokens.get().ok());
+    if !expired.is_empty() || tokens.is_some_and(|tokens| !tokens.is_empty()) {
+        let deleted = Step::on_host(
+            signer,
+            state::TokensDeleted {}.into(),
+            Reason::NoLongerNeeded,
+        );
+        draft.follow_up("Clean up", deleted);
+    }
 }
 
 /// Checks that the host has the CA's key for every certificate that it has to renew.

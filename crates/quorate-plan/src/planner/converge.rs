@@ -15,7 +15,7 @@ mod target;
 
 use std::collections::BTreeSet;
 
-use super::{backups, draft::Draft, preflight, remove_worker, situation};
+use super::{backups, draft::Draft, lost, preflight, remove_worker, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
     change::Change,
@@ -38,6 +38,9 @@ pub(super) fn plan(intent: &Intent, seen: &Observation) -> Planning {
         return draft.finish();
     }
     if let Some(planning) = preflight::stopped_machines(intent, seen) {
+        return planning;
+    }
+    if let Some(planning) = lost::restore(intent, seen) {
         return planning;
     }
     for refusal in preflight::refusals(intent, seen) {

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::draft::Draft;
 use crate::{
-    Intent, MemberId, NodeName, Observation, Refusal,
-    health::{Condition, host_of},
+    Goal, Intent, MemberId, NodeName, Observation, Refusal,
+    health::{Account, Condition, host_of, peers_account},
     observation::{HostFacts, Member},
     quorum::Quorum,
     seen::Missing,
@@ -107,7 +107,7 @@ impl LeavingNode {
     /// The node of that member, and how it leaves. `None`: its state is not clear yet, and `draft` waits for it or refuses.
     ///
     /// # Errors
-    /// [`Refusal::Unchangeable`] if the member has the name of a host in the file, but another address.
+    /// [`Refusal::Unchangeable`] if the member has the name of a host in the file, but another address, unless that host is being replaced.
     pub(super) fn of_member(
         intent: &Intent,
         seen: &Observation,
@@ -221,11 +221,24 @@ fn name_of(
     };
     match intent.spec.machine(&name) {
         // Otherwise two members would have the same name and share one Node object.
-        Some(machine) => Err(Refusal::Unchangeable {
-            what: format!("the address of {name}"),
-            is: list(&addresses(&member.peer_urls)),
-            wanted: machine.address.to_string(),
-        }),
+        Some(machine) => {
+            let is_replaced =
+                matches!(&intent.goal, Goal::Replace { node, with: None, .. } if *node == name);
+            let has_left = Quorum::of(seen)?
+                .is_some_and(|quorum| matches!(peers_account(seen, &quorum, id), Account::Gone(_)));
+            if is_replaced && has_left {
+                return Ok(Some(name));
+            }
+            let way = match has_left {
+                true => format!("`quorate replace {name}` joins it at that address"),
+                false => format!("stop etcd at the old address, then run `quorate replace {name}`"),
+            };
+            Err(Refusal::Unchangeable {
+                what: format!("the address of {name}"),
+                is: list(&addresses(&member.peer_urls)),
+                wanted: format!("{}: {way}", machine.address),
+            })
+        }
         None => Ok(Some(name)),
     }
 }

@@ -9,6 +9,7 @@ mod convert;
 mod defragment;
 mod draft;
 mod leaving_node;
+mod lost;
 mod maintain;
 mod old_address;
 mod old_address_rule;

@@ -12,12 +12,12 @@ use super::{
 };
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
-    health::{Account, Condition, kubelet_lives},
+    health::{Account, Condition, kubelet_lives, moved_member},
     kubeadm::Peer,
     quorum::Quorum,
     seen::Missing,
     state::{self, HostState},
-    step::Reason,
+    step::{Reason, Step},
 };
 
 pub(super) fn plan(intent: &Intent, seen: &Observation) -> Planning {
@@ -66,6 +66,8 @@ fn draft_repair(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Resul
         convergence.clear_away(draft, &first, leaving_node);
     }
     unfinished(intent, &convergence, &quorum, draft)?;
+    single_holder(seen, draft);
+    uncordon(intent, seen, &first, draft)?;
     let steps = vec![
         convergence.host(
             &first,
@@ -83,6 +85,50 @@ fn draft_repair(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Resul
         "Delete join tokens and uploaded certificates",
         None,
         steps,
+    );
+    Ok(())
+}
+
+/// Which of several holders has the leftover address is unknown, so keepalived restarts on all of them.
+fn single_holder(seen: &Observation, draft: &mut Draft) {
+    let holders = seen.holders();
+    let steps = holders
+        .iter()
+        .map(|node| Step::on_host(node, state::SingleHolder {}.into(), Reason::Unfinished));
+    draft.stage(
+        seen,
+        "Remove leftover copies of the shared address",
+        None,
+        steps.collect(),
+    );
+}
+
+/// Brings back the nodes that an abandoned operation has drained. One that is not Ready could not take pods anyway.
+fn uncordon(
+    intent: &Intent,
+    seen: &Observation,
+    first: &NodeName,
+    draft: &mut Draft,
+) -> Result<(), Missing> {
+    let Ok(Some(api)) = seen.api() else {
+        return Ok(());
+    };
+    let dns = api.cluster_dns.get()?;
+    let nodes = api.nodes.get()?.iter().filter(|(node, object)| {
+        object.ready && dns.is_cordoned_by_quorate(node) && intent.spec.machine(node).is_some()
+    });
+    let steps = nodes.map(|(node, _)| {
+        let uncordoned = state::Uncordoned {
+            node: node.clone(),
+            not_boot: String::new(),
+        };
+        Step::on_host(first, uncordoned.into(), Reason::Unfinished)
+    });
+    draft.stage(
+        seen,
+        "Let pods return to drained nodes",
+        None,
+        steps.collect(),
     );
     Ok(())
 }
@@ -175,7 +221,9 @@ fn unfinished(
         let Ok(facts) = convergence.seen.host(node) else {
             continue;
         };
-        if !votes && has_marker(intent, facts) && has_member_data(facts)? {
+        // Its member still votes under the old address, and only `replace` removes it.
+        let has_moved = moved_member(intent, quorum, node).is_some();
+        if !votes && !has_moved && has_marker(intent, facts) && has_member_data(facts)? {
             let reset = convergence.reset_of(node, machine.address);
             let title = format!("Roll back the join of {node}");
             draft.stage(convergence.seen, &title, None, vec![reset]);

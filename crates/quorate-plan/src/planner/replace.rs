@@ -11,8 +11,12 @@ use super::{
     situation,
 };
 use crate::{
-    Intent, MemberId, NodeName, Observation, Planning, Refusal, Spec, health::member_of,
-    observation::Power, seen::Seen, step::Reason, version::Version,
+    Intent, MemberId, NodeName, Observation, Planning, Refusal, Spec,
+    health::{member_of, moved_member},
+    observation::Power,
+    seen::Seen,
+    step::Reason,
+    version::Version,
 };
 
 /// `with` joins, then `node` is removed. If `node` is already dead, it is removed first.
@@ -87,7 +91,7 @@ fn draft_exchange(
     Ok(())
 }
 
-/// `member` is removed. Its host is reset if it responds, and joins again with the same name and address.
+/// `member` is removed. Its host is reset if it responds, and joins again with the same name, at the address in the file.
 pub(super) fn in_place(
     intent: &Intent,
     seen: &Observation,
@@ -121,7 +125,7 @@ fn draft_in_place(
     preflight::fitting_bundle(intent)?;
     let quorum = convergence.quorum()?;
     let first = convergence.remover(&[node.clone()].into())?;
-    let now = member_of(intent, &quorum, node);
+    let now = member_of(intent, &quorum, node).or_else(|| moved_member(intent, &quorum, node));
     let leaving = now.filter(|now| Some(*now) == member);
     // The host joins again. If its member votes now, the number of voters does not change in the end.
     let votes = |id: &MemberId| !quorum.members[id].learner;

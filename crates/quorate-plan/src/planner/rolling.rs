@@ -1,12 +1,14 @@
 //! Takes nodes out of service and back: their pods and clients move away first, and return when they are healthy again. Start at [`Roll::add`].
 
-use std::num::NonZeroUsize;
+use std::{collections::BTreeSet, num::NonZeroUsize};
 
 use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode};
 use crate::{
-    NodeName, Refusal, Spec,
+    Goal, Intent, NodeName, Refusal, Spec,
     change::Change,
-    guard, sandbox_image,
+    guard, next_boot,
+    observation::UpgradeRecord,
+    sandbox_image,
     state::{self, HostState, Status},
     step::{Reason, Step},
 };
@@ -52,6 +54,13 @@ pub(super) fn asked(on: &NodeName, state: impl Into<HostState>) -> Step {
     Step::on_host(on, state.into(), Reason::Asked)
 }
 
+fn unless_accepted(intent: &Intent, refusal: Refusal) -> Result<(), Refusal> {
+    match refusal.accepted(&intent.accepted) {
+        true => Ok(()),
+        false => Err(refusal),
+    }
+}
+
 impl Roll<'_> {
     /// Adds the stages of one of the [`groups`].
     pub(super) fn add(&self, draft: &mut Draft, visits: &[Visit<'_>]) -> Result<(), Refusal> {
@@ -86,6 +95,9 @@ impl Roll<'_> {
                 },
             );
             if self.drains_pods && !open.is_empty() {
+                if draft.planning_stages.is_empty() {
+                    self.pods_could_move(node)?;
+                }
                 drains.push(asked(
                     helper,
                     state::Drained {
@@ -97,6 +109,7 @@ impl Roll<'_> {
                 returns.push(returned);
             }
             if self.restarts_pods && !open.is_empty() {
+                self.would_come_back(node)?;
                 imports.extend(self.imports(draft, node)?);
             }
             steps.extend(open);
@@ -127,6 +140,61 @@ impl Roll<'_> {
         }
         draft.add(&format!("{title}: let pods return"), None, returns);
         Ok(())
+    }
+
+    /// Refuses a node that lacks something which it needs to start again.
+    fn would_come_back(&self, node: &NodeName) -> Result<(), Refusal> {
+        let Convergence { intent, seen, .. } = self.convergence;
+        let Ok(facts) = seen.host(node) else {
+            return Ok(());
+        };
+        // An operation that has begun to change the node has to be able to finish that.
+        let state = facts.maintenance.get()?;
+        if state.restarts_pods || state.upgrade.as_ref().is_some_and(UpgradeRecord::has_begun) {
+            return Ok(());
+        }
+        let mut faults: BTreeSet<String> = next_boot::faults(facts)?
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        if next_boot::has_expired_kubelet(facts) {
+            faults.insert("the kubelet's certificate has expired".to_owned());
+        }
+        if faults.is_empty() || !next_boot::has_joined(&intent.spec, seen, node) {
+            return Ok(());
+        }
+        unless_accepted(
+            intent,
+            Refusal::WouldNotStart {
+                node: node.clone(),
+                faults,
+            },
+        )
+    }
+
+    /// Refuses to evict pods while a webhook may reject their replacements. An upgrade checks that when it is staged.
+    fn pods_could_move(&self, node: &NodeName) -> Result<(), Refusal> {
+        let Convergence { intent, seen, .. } = self.convergence;
+        let Ok(Some(api)) = seen.api() else {
+            return Ok(());
+        };
+        // The drain itself may have evicted the webhook's pod.
+        if matches!(intent.goal, Goal::Upgrade { .. })
+            || api.cluster_dns.get()?.is_cordoned_by_quorate(node)
+        {
+            return Ok(());
+        }
+        let Some((webhook, why)) = api.unreachable_webhooks.get()?.clone().pop_first() else {
+            return Ok(());
+        };
+        unless_accepted(
+            intent,
+            Refusal::WebhookUnreachable {
+                node: node.clone(),
+                webhook,
+                why,
+            },
+        )
     }
 
     /// The steps that restore a lost sandbox image, without which the node would not come back.

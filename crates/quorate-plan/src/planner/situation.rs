@@ -10,7 +10,8 @@ use crate::{
     adopted::Adopted,
     guard::EARLIER_VOLUME,
     kubeadm::ClusterSettings,
-    observation::{Bootstrap, HostFacts, MachineKind, VolumeContent},
+    next_boot,
+    observation::{Bootstrap, FileKind, HostFacts, MachineKind, VolumeContent},
     quorum::Quorum,
     seen::{Missing, Seen},
     settings::{API_SERVER, ByHand},
@@ -92,11 +93,21 @@ fn like_a_control_plane_node(
     }
 }
 
-/// Whether another tool made that host a node: it has a kubelet.conf, but Quorate installed no components on it.
+/// Whether another tool made that host a node: it has a kubelet.conf or has lost it, but Quorate installed no components on it.
 pub(super) fn foreign(seen: &Observation, node: &NodeName) -> bool {
     seen.host(node).is_ok_and(|facts| {
-        matches!(facts.components.get(), Ok(None))
-            && matches!(facts.kubeconfigs.get(), Ok(files) if files.contains_key("kubelet.conf"))
+        let has_it =
+            matches!(facts.kubeconfigs.get(), Ok(files) if files.contains_key("kubelet.conf"));
+        let has_lost_it = || {
+            let nodes = seen
+                .api()
+                .ok()
+                .flatten()
+                .and_then(|api| api.nodes.get().ok());
+            next_boot::lacks(facts, FileKind::KubeletCredentials)
+                && nodes.is_none_or(|nodes| nodes.contains_key(node))
+        };
+        matches!(facts.components.get(), Ok(None)) && (has_it || has_lost_it())
     })
 }
 

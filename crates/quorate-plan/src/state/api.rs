@@ -1,7 +1,11 @@
 //! Checks of the Kubernetes API that several end states share.
 
 use super::Differences;
-use crate::{Observation, observation::ApiView, seen::Missing};
+use crate::{
+    Observation,
+    observation::{ApiView, Owner},
+    seen::Missing,
+};
 
 /// The API as an API server reports it. If no API server runs yet, adds that as a difference and returns `None`.
 pub(super) fn view<'a>(
@@ -18,6 +22,13 @@ pub(super) fn view<'a>(
 pub(super) fn workload(found: &mut Differences, api: &ApiView, name: &str) -> Result<(), Missing> {
     if !api.workloads.get()?.contains_key(name) {
         found.note(name, "there", "missing");
+    }
+    Ok(())
+}
+
+pub(super) fn objects(found: &mut Differences, api: &ApiView, owner: Owner) -> Result<(), Missing> {
+    for object in api.lacks(owner)? {
+        found.note(object, "there", "missing");
     }
     Ok(())
 }

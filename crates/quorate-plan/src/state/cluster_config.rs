@@ -6,6 +6,7 @@ use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role,
 use crate::{
     NodeName, Observation,
     kubeadm::{ClusterSettings, KUBE_PROXY, Peer},
+    observation::Owner,
 };
 
 /// The cluster has kubeadm's objects: `kubeadm-config`, the RBAC rules for joining nodes, `cluster-info`, and kube-proxy if it needs one.
@@ -70,7 +71,8 @@ impl EndState for ClusterConfig {
         }
         if settings.needs_kube_proxy() {
             api::workload(found, api, KUBE_PROXY)?;
+            api::objects(found, api, Owner::KubeProxy)?;
         }
-        Ok(())
+        api::objects(found, api, Owner::Kubeadm)
     }
 }

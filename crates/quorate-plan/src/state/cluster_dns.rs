@@ -6,6 +6,7 @@ use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role,
 use crate::{
     NodeName, Observation,
     kubeadm::{ClusterSettings, Peer},
+    observation::Owner,
 };
 
 /// CoreDNS is installed. This must come after the pod network: if only one node is ready when the pods are scheduled, all of them run there and are
@@ -40,7 +41,10 @@ impl EndState for ClusterDns {
 
     fn differences(&self, found: &mut Differences, _on: &NodeName, seen: &Observation) -> Checked {
         match api::view(found, seen)? {
-            Some(api) => api::workload(found, api, "kube-system/coredns"),
+            Some(api) => {
+                api::workload(found, api, "kube-system/coredns")?;
+                api::objects(found, api, Owner::CoreDns)
+            }
             None => Ok(()),
         }
     }

@@ -3,6 +3,7 @@
 //! Start at [`EndState`].
 
 mod addons_upgraded;
+mod admin_authorized;
 mod api;
 mod authority;
 mod backed_up;
@@ -34,6 +35,7 @@ mod drained;
 mod endpoint_removed;
 mod etcd_member;
 mod etcd_volume;
+mod files_restored;
 mod guarded;
 mod images;
 mod infra;
@@ -41,6 +43,7 @@ mod keepalived;
 mod kubeconfigs;
 mod kubeconfigs_restored;
 mod kubelet;
+mod kubelet_credentials;
 mod kubelet_upgraded;
 mod leader_moved;
 mod learner;
@@ -70,10 +73,12 @@ mod serving_certificate_restored;
 mod shared_address;
 mod shared_address_peer_removed;
 mod shared_address_removed;
+mod single_holder;
 mod space_alarms_disarmed;
 mod tokens_deleted;
 mod tuned;
 mod uncordoned;
+mod units_started;
 mod upgrade_finished;
 mod upgrade_staged;
 mod uploaded_certs_deleted;
@@ -237,6 +242,7 @@ macro_rules! host_states {
     ($call:ident) => {
         $call! {
             addons_upgraded::AddonsUpgraded = "addonsUpgraded",
+            admin_authorized::AdminAuthorized = "adminAuthorized",
             authority::Authority = "authority",
             backed_up::BackedUp = "backedUp",
             backend::Backend = "backend",
@@ -265,12 +271,14 @@ macro_rules! host_states {
             endpoint_removed::EndpointRemoved = "endpointGone",
             etcd_member::EtcdMember = "etcdMember",
             etcd_volume::EtcdVolume = "etcdVolume",
+            files_restored::FilesRestored = "filesRestored",
             guarded::Guarded = "guarded",
             images::Images = "images",
             keepalived::Keepalived = "keepalived",
             kubeconfigs::Kubeconfigs = "kubeconfigs",
             kubeconfigs_restored::KubeconfigsRestored = "kubeconfigsKept",
             kubelet::Kubelet = "kubelet",
+            kubelet_credentials::KubeletCredentials = "kubeletCredentials",
             kubelet_upgraded::KubeletUpgraded = "kubeletUpgraded",
             leader_moved::LeaderMoved = "leaderMoved",
             learner::Learner = "learner",
@@ -300,10 +308,12 @@ macro_rules! host_states {
             shared_address::SharedAddress = "sharedAddress",
             shared_address_peer_removed::SharedAddressPeerRemoved = "sharedAddressPeerGone",
             shared_address_removed::SharedAddressRemoved = "sharedAddressGone",
+            single_holder::SingleHolder = "singleHolder",
             space_alarms_disarmed::SpaceAlarmsDisarmed = "spaceAlarmsDisarmed",
             tokens_deleted::TokensDeleted = "tokensGone",
             tuned::Tuned = "tuned",
             uncordoned::Uncordoned = "uncordoned",
+            units_started::UnitsStarted = "unitsStarted",
             upgrade_finished::UpgradeFinished = "upgradeFinished",
             upgrade_staged::UpgradeStaged = "upgradeStaged",
             uploaded_certs_deleted::UploadedCertsDeleted = "uploadedCertsGone",

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, api};
-use crate::{NodeName, Observation};
+use crate::{NodeName, Observation, observation::Owner};
 
 /// The pod network is installed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -63,6 +63,7 @@ impl EndState for Network {
         match network {
             PodNetwork::Flannel { .. } => {
                 api::workload(found, api, "kube-flannel/kube-flannel-ds")?;
+                api::objects(found, api, Owner::Flannel)?;
             }
             // Quorate does not check the content of a user's own manifest.
             PodNetwork::Manifest { .. } => {}

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, net::IpAddr};
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, observation::HostMark};
+use crate::{
+    NodeName, Observation, next_boot,
+    observation::{FileKind, HostMark},
+};
 
 /// The host has the cluster's ownership marker, the kernel settings and the managed lines of `/etc/hosts`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,6 +80,9 @@ impl EndState for Prepared {
                 Some(value) => found.note(name, wanted, value),
                 None => found.note(name, wanted, "nothing"),
             }
+        }
+        if !sysctls.is_empty() && next_boot::lacks(facts, FileKind::KernelSettings) {
+            found.note("kernel settings", "kept for the next boot", "not kept");
         }
         let seen = facts.hosts_file.get()?;
         for (name, wanted) in hosts_file {

@@ -6,6 +6,7 @@ use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role,
 use crate::{
     NodeName, Observation,
     kubeadm::{ClusterSettings, Peer},
+    observation::Owner,
 };
 
 /// The Node object has the label and taint of a control-plane node, and the kubelet renews its own client certificate.
@@ -42,6 +43,11 @@ impl EndState for Registered {
         let Some(api) = api::view(found, seen)? else {
             return Ok(());
         };
+        if let Ok(Some(own)) = seen.api_at(&node.name)
+            && own.readyz.ready
+        {
+            api::objects(found, own, Owner::KubeletClient)?;
+        }
         match api.nodes.get()?.get(&node.name) {
             None => found.note(format_args!("node {}", node.name), "registered", "missing"),
             Some(object) => {

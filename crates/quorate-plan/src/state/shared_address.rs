@@ -81,6 +81,9 @@ impl EndState for SharedAddress {
         if !share.intact {
             found.note("keepalived's configuration", "as written", "changed");
         }
+        if share.lacks_watchdog {
+            found.note("watchdog of the redirection", "running", "none");
+        }
         if !share.active {
             found.note("keepalived", "running", "stopped");
         }

@@ -36,7 +36,7 @@ impl EndState for Uncordoned {
 
     fn differences(&self, found: &mut Differences, _on: &NodeName, seen: &Observation) -> Checked {
         if let Some(api) = api::view(found, seen)?
-            && api.cluster_dns.get()?.drained.contains(&self.node)
+            && api.cluster_dns.get()?.is_cordoned_by_quorate(&self.node)
         {
             found.note(
                 format_args!("node {}", self.node),

@@ -11,6 +11,8 @@ impl fmt::Display for Reason {
             Self::Prerequisite => "later steps need it",
             Self::Asked => "you asked for it",
             Self::Expires => "its certificates expire soon, or components still use the old ones",
+            Self::Lost => "it was lost, and the cluster needs it",
+            Self::Unfinished => "an operation was not finished",
             Self::Outdated => "the components in the cluster file have changed",
             Self::Bootstraps => "this host bootstraps the cluster",
             Self::BootstrapsAgain => {

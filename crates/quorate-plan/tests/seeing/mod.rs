@@ -156,6 +156,9 @@ pub fn ready_api(ready: bool) -> ApiView {
     }
     ApiView {
         served_not_after: None,
+        forbids_admin: false,
+        unreachable_webhooks: untold(),
+        absent_objects: untold(),
         readyz: Readyz {
             ready,
             status: if ready { 200 } else { 500 },

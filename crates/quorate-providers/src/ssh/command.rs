@@ -315,7 +315,13 @@ pub(crate) const DIFFERS: &str = "quorate-differs";
 /// Starts the binary with this hash, or reports that it is missing.
 pub(crate) fn serve_script(hash: &str) -> String {
     let path = binary_path(hash);
-    format!("[ -x {path} ] || {{ echo {ABSENT} $(uname -sm); exit 0; }}; exec {path} node serve")
+    let option = match quorate_base::timeouts::scale() {
+        1 => String::new(),
+        scale => format!(" --timeout-scale {scale}"),
+    };
+    format!(
+        "[ -x {path} -a -s {path} ] || {{ echo {ABSENT} $(uname -sm); exit 0; }}; exec {path} node serve{option}"
+    )
 }
 
 /// Makes the binary with this hash send the host's backup, encrypted for these recipients. They must not need quoting.
@@ -523,7 +529,7 @@ mod tests {
     fn scripts() {
         assert_eq!(
             serve_script("abc"),
-            "[ -x /var/lib/quorate/bin/quorate-abc ] || { echo quorate-absent $(uname -sm); exit 0; }; \
+            "[ -x /var/lib/quorate/bin/quorate-abc -a -s /var/lib/quorate/bin/quorate-abc ] || { echo quorate-absent $(uname -sm); exit 0; }; \
              exec /var/lib/quorate/bin/quorate-abc node serve"
         );
         assert_eq!(

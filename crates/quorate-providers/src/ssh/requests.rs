@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_base::escape;
+use quorate_base::{escape, timeouts::scaled};
 use quorate_exec::{HostError, Hosts, Ticket};
 use quorate_plan::{
     Claim, Ensure, Fence, HostState, MemberId, Missing, NodeName, Request, Sealed, SecretTransfer,
@@ -49,7 +49,7 @@ impl Hosts for SshHosts {
             let answer = self.ask(on, Purpose::Look, &call, &mut on_answer).await;
             answer.inspect_err(|failure| self.note_silence(host, failure))
         };
-        match timeout_at(begun + REPORT_MAX, asked).await {
+        match timeout_at(begun + scaled(REPORT_MAX), asked).await {
             Ok(Ok(Ok(report))) => Seen::now(*report),
             Ok(Ok(Err(detail))) => Seen::Unknown(Missing::no_answer(what, detail)),
             Ok(Err(failure)) => {
@@ -72,10 +72,26 @@ impl Hosts for SshHosts {
                 };
                 Seen::Unknown(Missing::not_yet(
                     what,
-                    format!("no answer within {} s{doing}", REPORT_MAX.as_secs()),
+                    format!("no answer within {} s{doing}", scaled(REPORT_MAX).as_secs()),
                 ))
             }
         }
+    }
+
+    async fn logs(&self, on: &NodeName) -> Result<BTreeMap<String, String>, HostError> {
+        let mut on_answer = |answer| match answer {
+            Answer::Logs(logs) => Handled::End(Ok(logs)),
+            Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
+            _ => Handled::Strange("logs"),
+        };
+        self.request(
+            on,
+            Purpose::Look,
+            &Call::Logs,
+            scaled(REPORT_MAX),
+            &mut on_answer,
+        )
+        .await
     }
 
     async fn ask_about_images(
@@ -179,7 +195,7 @@ impl Hosts for SshHosts {
     ) -> Result<Outcome, HostError> {
         self.deliver(on, &request.ensure, progress).await?;
         request.receipt = self.fetch(on, &request.ensure, progress).await?;
-        let within = Ensure::Host(request.ensure.clone()).limit() + ENSURE_SLACK;
+        let within = scaled(Ensure::Host(request.ensure.clone()).limit() + ENSURE_SLACK);
         let purpose = if request.sealed.is_empty() {
             Purpose::Act
         } else {

@@ -69,6 +69,7 @@ pub fn serve() {
                 highest: held,
                 holder: "somebody".into(),
             }))),
+            Call::Logs => answer(&Answer::Logs([].into())),
             Call::Recipient | Call::Ticket => answer(&Answer::Recipient(Recipient("age1x".into()))),
             Call::Seal { to, .. } => answer(&Answer::Sealed(Sealed(format!("to {}", to.0)))),
             Call::Certificates(_) => answer(&Answer::Certificates(Default::default())),

@@ -414,6 +414,17 @@ impl Hosts for MemoryHosts {
         })
     }
 
+    async fn logs(&self, on: &NodeName) -> Result<BTreeMap<String, String>, HostError> {
+        if self.0.shared.now().silent(on) {
+            return Err(unreachable(on, "no answer"));
+        }
+        let units = self.0.shared.now().world.machine(on).memory.active.clone();
+        Ok(units
+            .into_iter()
+            .map(|unit| (unit, "started\n".to_owned()))
+            .collect())
+    }
+
     async fn certificates(&self, on: &NodeName, question: &Question) -> Result<Reply, HostError> {
         self.0.pass(LATENCY).await;
         if self.0.shared.now().silent(on) {

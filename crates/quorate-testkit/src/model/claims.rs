@@ -175,6 +175,10 @@ impl Seam for Gates<'_> {
         unreachable!("a fence is taken without a look")
     }
 
+    async fn logs(&self, _on: &NodeName) -> Result<BTreeMap<String, String>, HostError> {
+        unreachable!("taking the lock reads no logs")
+    }
+
     async fn certificates(&self, _on: &NodeName, _question: &Question) -> Result<Reply, HostError> {
         unreachable!("a fence is taken without a look")
     }

@@ -158,6 +158,7 @@ impl World {
 
     fn act(&mut self, node: &NodeName, admitted: &Admitted) -> Result<(), ActError> {
         let given = self.open(node, &admitted.sealed)?;
+        self.restore_lost(node, &admitted.ensure);
         macro_rules! dispatch {
             ($($file:ident::$State:ident = $name:literal,)*) => {
                 match admitted.ensure.clone() {

@@ -311,11 +311,14 @@ impl World {
             return Err(failed("another CA set lies here"));
         }
         pki.cluster_ca = Some(cluster_ca(&authority));
+        if pki.authority.is_none() {
+            pki.missing.clear();
+        }
         pki.authority = Some(authority);
         Ok(())
     }
 
-    fn certificates(
+    pub(super) fn certificates(
         &mut self,
         node: &NodeName,
         settings: &ClusterSettings,

@@ -43,6 +43,10 @@ pub struct Kube {
     pub stale_endpoints: BTreeSet<IpAddr>,
     /// Since when a node's kubelet has not renewed its lease, in milliseconds of [`World::now_ms`]. Kubelets of other nodes renew theirs.
     pub silent_since: BTreeMap<NodeName, u64>,
+    /// Objects of kubeadm and the add-ons that were deleted.
+    pub deleted: BTreeSet<String>,
+    /// Admission webhooks that cannot be called, with the reason.
+    pub dead_webhooks: BTreeMap<String, String>,
     /// Drained nodes.
     pub drained: BTreeSet<NodeName>,
     /// The Secret `kubeadm-certs` exists.

@@ -9,7 +9,7 @@ use std::{
 use quorate_plan::{
     Claim, Fence, MemberId, NodeName,
     observation::{
-        Balancer, Bootstrap, Cgroup, Components, DryRun, HostMark, Kubelet, MachineKind,
+        Balancer, Bootstrap, Cgroup, Components, DryRun, FileFault, HostMark, Kubelet, MachineKind,
         Maintenance, Manifest, MemberMark, Pki, Power, Sharing,
     },
     restore::RestoreRecord,
@@ -148,6 +148,8 @@ pub struct Disk {
     pub rendered: Option<DryRun>,
     /// Kubeconfigs, with the server that each one points to.
     pub kubeconfigs: BTreeMap<String, String>,
+    /// Needed files that were deleted or emptied, by path.
+    pub lost: BTreeMap<String, FileFault>,
     /// etcd's data directory is on the volume.
     pub volume_in_place: bool,
     /// etcd's data directory. `None`: empty.
@@ -203,6 +205,10 @@ pub struct Memory {
     pub crashing: BTreeSet<String>,
     /// Static pods by manifest name, from the time at which the kubelet has read the manifest.
     pub pods: BTreeMap<String, Pod>,
+    /// It has the shared address although its keepalived does not hold it.
+    pub leftover_address: bool,
+    /// Its kubelet has lost its Node or its server. It only registers when it starts.
+    pub unregistered: bool,
     /// The operator of the current operation has a connection to this host.
     pub connected: bool,
     /// Number of recipients for sealed secrets that the host has created since it booted.

@@ -17,6 +17,7 @@ pub mod gate;
 mod images;
 pub mod kube;
 mod leave;
+mod lost;
 pub mod machine;
 mod maintenance;
 pub mod nlb;

@@ -80,6 +80,11 @@ impl World {
             manifest_faults: Seen::now(BTreeMap::new()),
             rendered: Seen::now(disk.rendered.clone()),
             kubeconfigs: Seen::now(disk.kubeconfigs.clone()),
+            broken_files: Seen::now(super::lost::broken_files(disk)),
+            etcd_lacks_leader: machine.memory.pods.get("etcd") == Some(&Pod::Starting)
+                && self
+                    .participant(node)
+                    .is_some_and(|(id, _)| !self.quorum_at(id, node)),
             etcd_data: Seen::now(EtcdData {
                 wal: disk.etcd.is_some(),
                 marker: disk.marker.clone(),
@@ -138,6 +143,7 @@ impl World {
     fn endpoint_view(&self, node: &NodeName) -> EndpointView {
         EndpointView {
             resolves: self.resolved(node),
+            only_connects: false,
             answer: match self
                 .through_endpoint(node)
                 .and_then(|control_plane_node| self.readyz(&control_plane_node))
@@ -254,6 +260,14 @@ impl World {
         };
         Seen::now(Some(ApiView {
             served_not_after: None,
+            forbids_admin: kube
+                .is_some_and(|kube| kube.deleted.contains(super::lost::ADMIN_BINDING)),
+            unreachable_webhooks: told(
+                kube,
+                || seen("admission webhooks"),
+                |kube| kube.dead_webhooks.clone(),
+            ),
+            absent_objects: told(kube, || seen("objects"), |kube| kube.deleted.clone()),
             readyz,
             version,
             nodes: told(kube, || seen("nodes"), |kube| kube.nodes(self.now_ms)),
@@ -361,6 +375,7 @@ fn static_pods(machine: &Host) -> BTreeMap<String, StaticPod> {
 
 fn units(machine: &Host) -> BTreeMap<String, Unit> {
     let mut installed: BTreeSet<&str> = machine.disk.enabled.iter().map(String::as_str).collect();
+    installed.extend(machine.memory.active.iter().map(String::as_str));
     if machine.disk.components.is_some() {
         installed.extend(["containerd", "kubelet"]);
     }

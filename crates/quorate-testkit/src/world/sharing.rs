@@ -47,6 +47,7 @@ impl Effect for state::SharedAddress {
             port: *port,
             peers: known,
             intact: true,
+            lacks_watchdog: false,
             active: false,
             redirects: true,
             holds: false,
@@ -72,6 +73,13 @@ impl Effect for state::SharedAddressPeerRemoved {
 impl Effect for state::SharedAddressRemoved {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         world.unshare(node);
+        Ok(())
+    }
+}
+
+impl Effect for state::SingleHolder {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        world.machine_mut(node).memory.leftover_address = false;
         Ok(())
     }
 }
@@ -109,7 +117,8 @@ impl World {
         let mut sharing = machine.disk.sharing.clone();
         if let Some(share) = &mut sharing.share {
             share.active = machine.active(UNIT);
-            share.holds = self.holder(node, share.address) == Some(node);
+            share.holds =
+                machine.memory.leftover_address || self.holder(node, share.address) == Some(node);
         }
         sharing
     }

@@ -393,7 +393,9 @@ impl World {
         for node in &nodes {
             let machine = self.machine(node);
             let (address, version) = (machine.address, machine.disk.kubernetes.clone());
-            let runs = machine.active("kubelet") && machine.active("containerd");
+            let runs = !machine.memory.unregistered
+                && machine.active("kubelet")
+                && machine.active("containerd");
             let server = machine.disk.kubeconfigs.get("kubelet.conf");
             // No plan reads the UID of a control-plane node, and it would multiply the model's states.
             let uid = match machine

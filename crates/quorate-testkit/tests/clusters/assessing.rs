@@ -291,17 +291,17 @@ fn a_kubelet_that_swap_keeps_from_starting() {
         let problems = assessment.problems.into_iter();
         let problems = problems.filter(|one| one.what.starts_with("kubelet"));
         let all: Vec<String> = problems
-            .map(|one| format!("{}: {}", one.on, one.what))
+            .map(|one| format!("{}: {}: {:?}", one.on, one.what, one.next))
             .collect();
         all.join("\n")
     };
     assert_eq!(
         say(true),
-        "cp-2: kubelet is not running (activating/auto-restart): it refuses to start while swap is in use: run `swapoff -a`, and remove it from /etc/fstab"
+        "cp-2: kubelet is not running (activating/auto-restart): it refuses to start while swap is in use: Manual(\"run `swapoff -a` on cp-2, and remove swap from /etc/fstab\")"
     );
     assert_eq!(
         say(false),
-        "cp-2: kubelet is not running (activating/auto-restart): `journalctl -u kubelet` on that host shows why"
+        "cp-2: kubelet is not running (activating/auto-restart): Manual(\"read `journalctl -u kubelet` on cp-2\")"
     );
 }
 

@@ -217,8 +217,8 @@ async fn a_served_certificate_counts_if_it_expires_before_the_files() {
             .collect::<String>()
     };
     assert_eq!(problems(400) + &problems(30), "");
-    assert!(problems(29).contains("expires in 29 days:"));
-    assert!(problems(7).contains("expires in 7 days:"));
+    assert!(problems(29).ends_with("expires in 29 days"));
+    assert!(problems(7).ends_with("expires in 7 days"));
     assert!(problems(6).contains("expires in 6 days, which is urgent"));
     assert!(problems(1).contains("expires in 1 day, which is urgent"));
     assert!(problems(0).contains("expires within a day, which is urgent"));

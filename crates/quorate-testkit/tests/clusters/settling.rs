@@ -53,14 +53,14 @@ async fn a_permanent_problem_does_not_hide_the_reason_to_wait() {
         lose_pause(world);
         lose_scheduler(world);
     };
-    assert_eq!(settled(3, both).await, (vec![NO_SCHEDULER.into()], 3));
+    assert_eq!(settled(3, both).await, (vec![NO_SCHEDULER.into()], 4));
 }
 
-/// With one control-plane node, cluster DNS on one node is no problem. So the only problem is another one.
+/// With one control-plane node, cluster DNS on one node is no problem. So only the lost manifest and its consequence remain.
 #[tokio::test(start_paused = true)]
 async fn a_single_node_is_awaited_wherever_cluster_dns_runs() {
     assert_eq!(
         settled(1, lose_scheduler).await,
-        (vec![NO_SCHEDULER.into()], 1)
+        (vec![NO_SCHEDULER.into()], 2)
     );
 }

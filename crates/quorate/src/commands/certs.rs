@@ -35,7 +35,7 @@ pub enum Command {
     ///
     /// Renews every certificate and kubeconfig of a control-plane node if one of them expires soon, one node after the other, as `kubeadm certs renew` does.
     /// Then restarts controller manager and scheduler there, which read them only when they start. This also works when the certificates have expired and the
-    /// API does not respond. CAs are not renewed. Shows the plan and asks once.
+    /// API does not respond. Kubelets whose certificates have expired get new ones, on workers too if no node is named. CAs are not renewed. Shows the plan and asks once.
     Renew(RenewArguments),
     /// Write certificate signing requests for CAs whose keys are not on the hosts.
     ///

@@ -114,7 +114,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         console.say(DNS_ON_ONE_NODE);
         return Box::pin(run(cluster, &intent, yes, world, planned, console, reach)).await;
     }
-    say_health(intent, &seen, console)
+    say_health(cluster, intent, &seen, console)
 }
 
 /// Ends an operation whose requests another program has relayed as [`run`] ends one: waits until the cluster is healthy, spreads cluster DNS if
@@ -138,7 +138,7 @@ pub(super) async fn settle_relayed<H: Hosts, I: Infra>(
         console.say(DNS_ON_ONE_NODE);
         return Box::pin(run(cluster, &intent, true, world, planned, console, reach)).await;
     }
-    say_health(intent, &seen, console)
+    say_health(cluster, intent, &seen, console)
 }
 
 /// Completes what [`run`] does after an operation, in case it was interrupted there: releases a lock that is left, and spreads cluster DNS if that is
@@ -169,11 +169,16 @@ pub(super) async fn end_follow_up<H: Hosts, I: Infra>(
     Box::pin(run(cluster, &intent, yes, world, planned, console, reach)).await
 }
 
-fn say_health(intent: &Intent, seen: &Observation, console: &mut Console) -> Result<(), Failure> {
+fn say_health(
+    cluster: &ClusterFile,
+    intent: &Intent,
+    seen: &Observation,
+    console: &mut Console,
+) -> Result<(), Failure> {
     let judged = assess(intent, seen);
     let paint = console.paint_out();
     console.data(&assessment::verdict(intent, seen, &judged, paint))?;
-    console.data(&assessment::trouble(&judged, paint))?;
+    console.data(&show::problems::text(&judged, &cluster.path, paint))?;
     match assessment::exit(judged.health) {
         Exit::Done => Ok(()),
         exit => Err(Failure::silent(exit)),

@@ -13,7 +13,8 @@ use crate::{
 /// Clean up after failed joins and lost hosts.
 ///
 /// Removes learners that never became voters, etcd members and Node objects without a host, dead addresses of the `kubernetes` service,
-/// load balancer backends that are not control-plane nodes, join tokens and uploaded certificates. It joins no nodes: run `apply` for that.
+/// load balancer backends that are not control-plane nodes, join tokens and uploaded certificates. Uncordons nodes that an abandoned
+/// operation has drained, and removes leftover copies of the shared address. It joins no nodes: run `apply` for that.
 /// Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\

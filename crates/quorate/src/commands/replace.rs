@@ -18,7 +18,7 @@ use crate::{
 /// Replace a control-plane node or worker with another host, or reinstall it.
 ///
 /// For a healthy node, the new one joins first, so that another node may fail meanwhile. A dead node is removed first, and so is a host
-/// that is reinstalled under the same name and address. Its etcd data is archived, not deleted. A worker is drained before its reset.
+/// that is reinstalled under the same name, also with a new address. Its etcd data is archived, not deleted. A worker is drained before its reset.
 /// Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\

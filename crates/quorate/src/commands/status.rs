@@ -1,7 +1,11 @@
 //! `quorate status`: prints the health of the cluster, how many failures it tolerates, and which information is missing.
 
+mod report;
+
+use std::path::PathBuf;
+
 use clap::Args;
-use quorate_exec::observe;
+use quorate_exec::observe_patiently;
 use quorate_plan::assessment::assess;
 
 use crate::{
@@ -15,17 +19,23 @@ use crate::{
 
 /// Show the cluster's health, which failures it survives, and what could not be checked.
 ///
+/// The first line names the first cause. Each problem is followed by the next step. Nothing is changed.
+///
 /// Exit codes: 0 healthy, 10 degraded, 11 quorum lost, 12 no cluster yet, 5 unknown.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
   quorate status -f demo.yaml
+  quorate status --report report.tar.gz
   quorate status -o json | jq .assessment.health")]
 pub struct Arguments {
     #[command(flatten)]
     file: FileArgument,
     #[command(flatten)]
     output: OutputArgument,
+    /// Also write a .tar.gz for a bug report: observations, recent logs of the components and the last journal.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
 }
 
 /// Runs the command.
@@ -40,30 +50,33 @@ pub async fn run(
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
-    let seen = observe(&world, &intent).await;
+    let seen = observe_patiently(&world, &intent).await;
     let judged = assess(&intent, &seen);
+    let status = assessment::Status {
+        cluster: intent.spec.name.to_string(),
+        endpoint: intent.spec.endpoint.to_string(),
+        assessment: &judged,
+        observation: &seen,
+    };
     match arguments.output.output {
-        Output::Json => console.data(&json::text(
-            "Status",
-            &assessment::Status {
-                cluster: intent.spec.name.to_string(),
-                endpoint: intent.spec.endpoint.to_string(),
-                assessment: &judged,
-                observation: &seen,
-            },
-        ))?,
+        Output::Json => console.data(&json::text("Status", &status))?,
         Output::Text => {
             let paint = console.paint_out();
             console.data(&assessment::text(
                 &intent,
                 &seen,
                 &judged,
+                &cluster.path,
                 paint,
                 console.columns(),
             ))?;
         }
     }
     cluster.hint_at_trust(&seen, console);
+    if let Some(path) = &arguments.report {
+        report::write(path, &cluster, &status, &world.hosts).await?;
+        console.say(format!("Wrote `{}`. It has names and addresses of hosts and pods: read it before you share it.", path.display()));
+    }
     match assessment::exit(judged.health) {
         Exit::Done => Ok(()),
         exit => Err(Failure::silent(exit)),

@@ -5,6 +5,7 @@ mod cluster_file;
 mod codes;
 mod commands;
 mod ports;
+mod problems;
 
 use quorate_plan::refusal::RefusalCode;
 
@@ -16,6 +17,7 @@ pub fn pages() -> Vec<(&'static str, String)> {
         ("cluster-file.md", cluster_file::reference()),
         ("cli.md", commands::reference()),
         ("ports.md", ports::reference()),
+        ("problems.md", problems::reference()),
     ]
 }
 

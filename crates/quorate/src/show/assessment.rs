@@ -1,6 +1,6 @@
 //! The health of the cluster, which `status` prints, and `apply` at its end. Start at [`text`].
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 
 use quorate_base::escape;
 use quorate_plan::{
@@ -47,7 +47,7 @@ pub struct Status<'a> {
     pub observation: &'a Observation,
 }
 
-/// The health in a few words, and its consequences.
+/// The health with its first cause, and its consequences.
 pub fn verdict(
     intent: &Intent,
     seen: &Observation,
@@ -58,12 +58,21 @@ pub fn verdict(
     let (style, word) = match assessment.health {
         Health::Healthy => (Style::Good, "healthy"),
         Health::Degraded => (Style::Warn, "degraded"),
-        Health::QuorumLost => (Style::Bad, "quorum lost: etcd accepts no writes"),
+        Health::QuorumLost => (Style::Bad, "quorum lost, all writes fail"),
         Health::Absent => (Style::Dim, "no cluster yet"),
-        Health::Unknown => (Style::Bad, "unknown: the cluster could not be checked"),
+
+        Health::Unknown => (Style::Bad, "unknown"),
+    };
+    let diagnosis = match assessment.problems.first() {
+        Some(first) => format!(": {}: {}", first.on, escape::text(&first.what)),
+        None => assessment
+            .unknown
+            .first()
+            .map(|first| format!(": {}", escape::text(&first.to_string())))
+            .unwrap_or_default(),
     };
     let mut out = format!(
-        "{}: {}\n",
+        "{}: {}{diagnosis}\n",
         paint.paint(Style::Bold, name),
         paint.paint(style, word)
     );
@@ -239,6 +248,7 @@ pub fn text(
     intent: &Intent,
     seen: &Observation,
     assessment: &Assessment,
+    file: &Path,
     paint: Paint,
     columns: Option<usize>,
 ) -> String {
@@ -249,25 +259,7 @@ pub fn text(
         out.push('\n');
         out += &members.text(columns);
     }
-    out += &trouble(assessment, paint);
-    out
-}
-
-/// Problems and missing information.
-pub fn trouble(assessment: &Assessment, paint: Paint) -> String {
-    let mut out = String::new();
-    if !assessment.problems.is_empty() {
-        out += &format!("\n{}\n", paint.paint(Style::Bold, "PROBLEMS"));
-        for problem in &assessment.problems {
-            out += &format!("  {}: {}\n", problem.on, escape::text(&problem.what));
-        }
-    }
-    if !assessment.unknown.is_empty() {
-        out += &format!("\n{}\n", paint.paint(Style::Bold, "UNKNOWN"));
-        for missing in &assessment.unknown {
-            out += &format!("  {}\n", escape::text(&missing.to_string()));
-        }
-    }
+    out += &super::problems::text(assessment, file, paint);
     out
 }
 
@@ -279,7 +271,10 @@ fn hosts(intent: &Intent, seen: &Observation) -> Table {
     for (node, machine, role) in intent.spec.machines() {
         let peer_url = format!("https://{}:2380", machine.address);
         let (etcd, serves) = match role {
-            Role::ControlPlane => (etcd(&quorum, &peer_url), apiserver(seen, node)),
+            Role::ControlPlane => (
+                etcd(&quorum, &peer_url, seen.host(node).is_ok()),
+                apiserver(seen, node),
+            ),
             Role::Balancer => (dash(), balancer(seen, node)),
             Role::Worker => (dash(), dash()),
         };
@@ -365,7 +360,7 @@ fn unknown() -> String {
     "?".to_owned()
 }
 
-fn etcd(quorum: &Result<Option<Quorum>, Missing>, peer_url: &str) -> String {
+fn etcd(quorum: &Result<Option<Quorum>, Missing>, peer_url: &str, responds: bool) -> String {
     let quorum = match quorum {
         Ok(Some(quorum)) => quorum,
         Ok(None) => return dash(),
@@ -374,6 +369,7 @@ fn etcd(quorum: &Result<Option<Quorum>, Missing>, peer_url: &str) -> String {
     match quorum.by_peer_url(peer_url) {
         None => dash(),
         Some((_, member)) if member.learner => "learner".to_owned(),
+        Some(_) if !responds => unknown(),
         Some((id, _)) if !quorum.healthy.contains(&id) => "unhealthy".to_owned(),
         Some((id, _)) if quorum.leader == Some(id) => "leader".to_owned(),
         Some(_) => "voter".to_owned(),

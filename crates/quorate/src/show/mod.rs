@@ -10,6 +10,7 @@ pub mod infra;
 pub mod json;
 pub mod lint;
 pub mod plan;
+pub mod problems;
 pub mod progress;
 pub mod refusal;
 pub mod settings;

@@ -18,7 +18,7 @@ use crate::{
     containers, durable,
     ensure::{TOOL_WITHIN, Work, own_node},
     error::ActionError,
-    facts::{LISTS_WITHIN, list},
+    facts::{list, webhooks},
     removal, shown,
 };
 
@@ -229,46 +229,21 @@ fn removed_api(metric: &str, target: Version) -> Option<String> {
 }
 
 /// Finds admission webhooks that reject everything they match, because their Service has no ready pod. Evicted pods might not be re-created.
-pub(super) async fn webhooks(client: &Client, found: &mut Findings) -> Result<(), ActionError> {
-    let mut services = BTreeSet::new();
-    for kind in ["validating", "mutating"] {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-        for item in client
-            .list(&path, LISTS_WITHIN)
+pub(super) async fn webhooks(
+    work: &Work<'_>,
+    client: &Client,
+    found: &mut Findings,
+) -> Result<(), ActionError> {
+    let failed = || ActionError::kube("checking webhooks");
+    let enforced = webhooks::enforced(client).await.map_err(failed())?;
+    let targets: BTreeSet<_> = enforced.iter().filter_map(webhooks::Target::of).collect();
+    for target in &targets {
+        let fault = webhooks::fault(work.paths, client, target, false)
             .await
-            .map_err(ActionError::kube("listing webhooks"))?
-            .items
-        {
-            for webhook in
-                list(&item["webhooks"]).filter(|webhook| webhook["failurePolicy"] != "Ignore")
-            {
-                let field = |name: &str| {
-                    webhook["clientConfig"]["service"][name]
-                        .as_str()
-                        .map(str::to_owned)
-                };
-                services.extend(field("namespace").zip(field("name")));
-            }
-        }
-    }
-    for (namespace, name) in services {
-        let path = format!(
-            "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3D{name}"
+            .map_err(failed())?;
+        found.risks.extend(
+            fault.map(|why| shown::line(&format!("an admission webhook cannot be called: {why}"))),
         );
-        let slices = client
-            .list(&path, LISTS_WITHIN)
-            .await
-            .map_err(ActionError::kube("listing a webhook's endpoints"))?
-            .items;
-        if !slices
-            .iter()
-            .flat_map(|slice| list(&slice["endpoints"]))
-            .any(|endpoint| endpoint["conditions"]["ready"] != false)
-        {
-            found.risks.push(shown::line(&format!(
-                "the Service {namespace}/{name} of an admission webhook has no ready pod"
-            )));
-        }
     }
     Ok(())
 }

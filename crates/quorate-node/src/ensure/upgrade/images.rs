@@ -1,22 +1,16 @@
 //! Brings the images of a staged upgrade to this host, from the bundle or from their registry.
 
-use std::{collections::BTreeSet, fs::File, io};
+use std::collections::BTreeSet;
 
-use nix::unistd::syncfs;
 use quorate_plan::image::canonical;
 
 use super::Staged;
 use crate::{
-    durable::FileError,
     ensure::{TOOL_WITHIN, Work, images},
     error::ActionError,
     facts::{self, CONTAINERD},
-    paths::Paths,
     pull,
 };
-
-/// containerd's default folder for images.
-const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 
 pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), ActionError> {
     let bundle = &work.claim.intent.bundle;
@@ -41,17 +35,4 @@ pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), A
         images::pin(work, image).await?;
     }
     Ok(())
-}
-
-/// Writes the unpacked images to the disk, which containerd leaves to the kernel. Otherwise that would stall an etcd on the same disk later, while
-/// another member is stopped, and a power loss could damage them.
-pub(super) async fn sync_images(paths: &Paths) -> Result<(), FileError> {
-    let root = paths.at(CONTAINERD_ROOT);
-    let sync = move || match File::open(&root).and_then(|folder| Ok(syncfs(folder)?)) {
-        // containerd is configured to use another folder.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.map_err(FileError::new("sync", &root)),
-    };
-    let synced = tokio::task::spawn_blocking(sync).await;
-    synced.expect("syncing does not panic")
 }

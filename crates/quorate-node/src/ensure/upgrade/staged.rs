@@ -11,7 +11,7 @@ use super::{
     Staged,
     checks::{self, Findings},
     configuration, folder,
-    images::{get_images, sync_images},
+    images::get_images,
     kubelet, merge, new_program,
 };
 use crate::{
@@ -48,7 +48,8 @@ impl Act for state::UpgradeStaged {
 
         let mut found = Findings::default();
         let has_images = found.attempt(get_images(work, &staged).await).is_some();
-        sync_images(paths).await?;
+        // Otherwise the kernel would write the new programs later, and stall etcd while another member is stopped.
+        crate::ensure::sync::file_system(paths, "/var/lib").await?;
         checks::kubelet(work, &command_line[1..], target, &mut found).await?;
         found.attempt(components::same_source(
             installed.as_ref(),
@@ -99,7 +100,7 @@ impl Act for state::UpgradeStaged {
             checks::removed_apis(&client, target, &mut found).await?;
             // All nodes would find the same.
             if intent.spec.control_plane.keys().next() == Some(work.node) {
-                checks::webhooks(&client, &mut found).await?;
+                checks::webhooks(work, &client, &mut found).await?;
                 if !has_begun {
                     found.attempt(super::addons::are_available(work, &client).await);
                 }

@@ -1,0 +1,279 @@
+//! What workloads depend on: nodes, add-ons, cluster DNS and admission. Start at [`Judge::cluster`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use super::{Judge, Problem, ProblemKind};
+use crate::{
+    NodeName, Quorum,
+    kubeadm::KUBE_PROXY,
+    observation::{ApiView, Node, Owner},
+    seen::{Missing, Why},
+    spec::Cni,
+    state::ADOPTED,
+};
+
+impl Judge<'_> {
+    pub(super) fn cluster(&mut self, api: &ApiView) {
+        let networked = match self.intent.spec.network.cni {
+            Cni::Flannel | Cni::Manifest { .. } => true,
+            // The user installs the pod network. If any node is ready, there is one.
+            Cni::None => (api.nodes.get()).is_ok_and(|nodes| nodes.values().any(|node| node.ready)),
+        };
+        let nodes = api.nodes.get().map(|nodes| self.nodes(nodes, networked));
+        self.left_over(api);
+        let mut checked = vec![
+            nodes,
+            self.cordoned(api),
+            self.service(api),
+            self.workloads(api, networked),
+            self.webhooks(api),
+        ];
+        if networked {
+            self.dns(api);
+            checked.push(self.dns_on_one_node(api));
+        }
+        self.unknown
+            .extend(checked.into_iter().filter_map(Result::err));
+    }
+
+    fn nodes(&mut self, nodes: &BTreeMap<NodeName, Node>, networked: bool) {
+        let spec = &self.intent.spec;
+        for node in spec.control_plane.keys().chain(spec.workers.keys()) {
+            match nodes.get(node) {
+                None => self.problem(
+                    ProblemKind::NodeUnregistered,
+                    node,
+                    "the node is not registered",
+                ),
+                Some(object) if !object.ready && (networked || !object.lacks_network()) => {
+                    self.problem(
+                        ProblemKind::NodeNotReady,
+                        node,
+                        format!("the node is not Ready: {}", object.reason),
+                    );
+                }
+                Some(object) => {
+                    // Pods that are already bound to the node continue, but the kubelet rejects new ones and may evict others.
+                    for pressure in &object.pressures {
+                        self.problem(
+                            ProblemKind::NodeNotReady,
+                            node,
+                            format!("the node has {pressure}: its kubelet accepts no new pods"),
+                        );
+                    }
+                }
+            }
+        }
+        for other in nodes.keys().filter(|node| spec.machine(node).is_none()) {
+            self.problem(
+                ProblemKind::NodeUnwanted,
+                other,
+                "the cluster file does not name this node",
+            );
+        }
+    }
+
+    /// Reports nodes that Quorate has cordoned. Those that an operator has cordoned are their decision.
+    fn cordoned(&mut self, api: &ApiView) -> Result<(), Missing> {
+        let (spec, dns) = (&self.intent.spec, api.cluster_dns.get()?);
+        let nodes = spec.control_plane.keys().chain(spec.workers.keys());
+        for node in nodes.filter(|node| dns.is_cordoned_by_quorate(node)) {
+            let problem = Problem::on_node(
+                ProblemKind::NodeCordoned,
+                node,
+                "the node accepts no pods: Quorate has cordoned it for an operation that is not finished",
+            );
+            let is_running = self.seen.hosts.values().any(|host| {
+                host.get()
+                    .and_then(|facts| facts.fencing.get())
+                    .is_ok_and(|lock| lock.connected)
+            });
+            self.note(if is_running {
+                problem.run("quorate lock show")
+            } else if self.seen.upgrading_to(spec).is_some() {
+                problem.run("quorate upgrade")
+            } else {
+                problem
+            });
+        }
+        Ok(())
+    }
+
+    fn service(&mut self, api: &ApiView) -> Result<(), Missing> {
+        let found = api.endpoints.get()?;
+        let nodes = &self.intent.spec.control_plane;
+        let wanted: BTreeSet<_> = nodes.values().map(|machine| machine.address).collect();
+        if *found == wanted {
+            return Ok(());
+        }
+        let what = format!(
+            "addresses of the `kubernetes` service: expected {}, found {}",
+            list(&wanted),
+            list(found)
+        );
+        let problem = Problem::on(ProblemKind::ServiceAddresses, "cluster", what);
+        // An API server adds its own address.
+        self.note(
+            match nodes
+                .iter()
+                .find(|(_, machine)| !found.contains(&machine.address))
+            {
+                Some((node, _)) => problem.about(node).by_hand(format!(
+                    "read the API server's log in /var/log/pods on {node}"
+                )),
+                None => problem,
+            },
+        );
+        Ok(())
+    }
+
+    fn workloads(&mut self, api: &ApiView, networked: bool) -> Result<(), Missing> {
+        let workloads = api.workloads.get()?;
+        for (name, workload) in workloads {
+            if networked && workload.ready < workload.wanted {
+                let what = format!(
+                    "{name}: {} of {} pods ready",
+                    workload.ready, workload.wanted
+                );
+                self.note(Problem::on(ProblemKind::WorkloadUnready, "cluster", what));
+            }
+        }
+        // Another tool may have installed other add-ons.
+        let is_own = api
+            .notes
+            .get()?
+            .as_ref()
+            .is_some_and(|notes| !notes.contains_key(ADOPTED));
+        let network = &self.intent.spec.network;
+        let mut absent = api.lacks(Owner::Kubeadm)?;
+        absent.extend(api.lacks(Owner::KubeletClient)?);
+        for (name, owner, is_used) in [
+            (
+                "kube-flannel/kube-flannel-ds",
+                Owner::Flannel,
+                network.cni == Cni::Flannel,
+            ),
+            (KUBE_PROXY, Owner::KubeProxy, !network.without_kube_proxy),
+            ("kube-system/coredns", Owner::CoreDns, true),
+        ] {
+            match (is_own && is_used, workloads.contains_key(name)) {
+                (true, false) => self.note(Problem::on(
+                    ProblemKind::AddonMissing,
+                    "cluster",
+                    format!("{name} is not installed"),
+                )),
+                (true, true) => absent.extend(api.lacks(owner)?),
+                (false, _) => {}
+            }
+        }
+        for object in absent {
+            self.note(Problem::on(
+                ProblemKind::ObjectMissing,
+                "cluster",
+                format!("{object} does not exist"),
+            ));
+        }
+        Ok(())
+    }
+
+    fn webhooks(&mut self, api: &ApiView) -> Result<(), Missing> {
+        for (name, why) in api.unreachable_webhooks.get()? {
+            let what = format!(
+                "the admission webhook {name} cannot be called, so the writes that it matches fail: {why}"
+            );
+            self.note(Problem::on(
+                ProblemKind::WebhookUnreachable,
+                "cluster",
+                what,
+            ));
+        }
+        Ok(())
+    }
+
+    fn dns(&mut self, api: &ApiView) {
+        let spec = &self.intent.spec;
+        for node in spec.control_plane.keys().chain(spec.workers.keys()) {
+            // Services can only be reached from nodes.
+            if matches!(api.nodes.get(), Ok(nodes) if !nodes.contains_key(node)) {
+                continue;
+            }
+            let Ok(facts) = self.seen.host(node) else {
+                continue;
+            };
+            match facts.dns.get() {
+                Ok(Some(addresses)) if addresses.is_empty() => self.problem(
+                    ProblemKind::DnsFails,
+                    node,
+                    "cluster DNS: `kubernetes.default` has no address",
+                ),
+                Ok(Some(_)) => {}
+                Ok(None) => self.unknown.push(Missing::not_looked(format!(
+                    "the cluster's DNS from {node}"
+                ))),
+                Err(Missing {
+                    why: Why::NoAnswer { detail },
+                    ..
+                }) => self.problem(
+                    ProblemKind::DnsFails,
+                    node,
+                    format!("cluster DNS: {detail}"),
+                ),
+                Err(missing) => self.unknown.push(missing),
+            }
+        }
+    }
+
+    /// Reports if all pods of cluster DNS run on one node. This happens after a failure, or if all were scheduled on the first node.
+    fn dns_on_one_node(&mut self, api: &ApiView) -> Result<(), Missing> {
+        // With a single voter, the loss of its node stops the cluster anyway. If a conversion is adding others, it is not finished.
+        let voters = Quorum::of(self.seen).ok().flatten();
+        if voters.is_some_and(|quorum| quorum.voter_count() > 1)
+            && let Some(node) = api.dns_on_one_node()?
+        {
+            self.note(Problem::on(
+                ProblemKind::DnsOnOneNode,
+                "cluster",
+                format!("all pods of cluster DNS run on {node}"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reports workers that did not respond while the cluster was converted. They still use the original control-plane node, and lose the API
+    /// together with it.
+    fn left_over(&mut self, api: &ApiView) {
+        // If the notes are unknown, other checks already report that.
+        if !matches!(api.notes.get(), Ok(Some(notes)) if notes.contains_key(ADOPTED)) {
+            return;
+        }
+        let endpoint = format!("https://{}", self.intent.spec.endpoint);
+        for node in self.intent.spec.workers.keys() {
+            // The list of unknown facts already has what was not observed.
+            let files = self
+                .seen
+                .host(node)
+                .and_then(|facts| facts.kubeconfigs.get());
+            if let Some(server) = files.ok().and_then(|files| files.get("kubelet.conf"))
+                && *server != endpoint
+            {
+                self.problem(
+                    ProblemKind::OldServer,
+                    node,
+                    format!("kubelet.conf points to {server} instead of {endpoint}"),
+                );
+            }
+        }
+    }
+}
+
+fn list(addresses: &BTreeSet<IpAddr>) -> String {
+    let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    if texts.is_empty() {
+        "none".into()
+    } else {
+        texts.join(", ")
+    }
+}

@@ -1,0 +1,270 @@
+//! Gives running nodes back what they have lost: files, units and rights. Start at [`restore`].
+//!
+//! This is a plan of its own, before everything else that `apply` does. It needs neither a quorum nor an API server, because the loss may be
+//! the reason that there is none. It creates no CA and no etcd data, and stops no pod.
+
+use std::collections::BTreeSet;
+
+use super::{converge::Convergence, draft::Draft, preflight, rolling, situation};
+use crate::{
+    Intent, NodeName, Observation, Planning, Refusal, Spec,
+    change::Change,
+    guard,
+    kubeadm::ClusterSettings,
+    next_boot::{self, Fault, Source, is_own},
+    observation::{FileKind, HostFacts},
+    state::{self, HostState},
+    step::{Reason, SecretTransfer, Step},
+    version::Version,
+};
+
+/// `None`: no node has lost anything that this plan can restore.
+pub(super) fn restore(intent: &Intent, seen: &Observation) -> Option<Planning> {
+    let planning = Draft::of(|draft| add_all(intent, seen, draft));
+    (!planning.plan.is_empty() || !planning.refused.is_empty()).then_some(planning)
+}
+
+fn add_all(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(), Refusal> {
+    let spec = &intent.spec;
+    let (mut together, mut reinstalled, mut workers) = (Vec::new(), Vec::new(), Vec::new());
+    for (node, ..) in spec.machines() {
+        let Ok(facts) = seen.host(node) else { continue };
+        // The other plan reports facts that are unknown.
+        let Ok(faults) = next_boot::faults(facts) else {
+            continue;
+        };
+        let is_whole = faults.is_empty()
+            && next_boot::stopped_units(facts).is_empty()
+            && next_boot::lost_keys(spec, seen, facts).is_empty();
+        if is_whole || !is_own(spec, node, facts) || !next_boot::has_joined(spec, seen, node) {
+            continue;
+        }
+        let steps = files(intent, seen, node, &faults)?;
+        if lacks_components(facts) {
+            reinstalled.push((node, steps));
+        } else {
+            together.extend(steps);
+            together.push(lost(node, state::UnitsStarted {}));
+        }
+        if spec.workers.contains_key(node)
+            && faults
+                .iter()
+                .any(|fault| fault.source(spec, seen, node) == Source::KubeletCredentials)
+        {
+            workers.push(node);
+        }
+    }
+    draft.stage(seen, "Restore lost files and units", None, together);
+    for (node, steps) in reinstalled {
+        reinstall(intent, seen, draft, node, steps)?;
+    }
+    authorize_admin(spec, seen, draft);
+    if let Some(signer) = next_boot::authority(spec, seen) {
+        workers_credentials(spec, seen, draft, signer, &workers, &Reason::Lost);
+    }
+    Ok(())
+}
+
+/// The steps that restore the files of kubeadm on one node, without an API server.
+fn files(
+    intent: &Intent,
+    seen: &Observation,
+    node: &NodeName,
+    faults: &[Fault<'_>],
+) -> Result<Vec<Step>, Refusal> {
+    let (spec, facts) = (&intent.spec, seen.host(node)?);
+    let from = |source| -> BTreeSet<String> {
+        let found = faults
+            .iter()
+            .filter(|fault| fault.source(spec, seen, node) == source);
+        found
+            .filter_map(|fault| match fault {
+                Fault::File(path, _) => Some((*path).to_owned()),
+                Fault::Disabled(_) => None,
+            })
+            .collect()
+    };
+    let mut steps = Vec::new();
+    if spec.control_plane.contains_key(node)
+        && let Some(of) = next_boot::authority(spec, seen)
+    {
+        let lacks_credentials = !from(Source::KubeletCredentials).is_empty();
+        let needs_cas = lacks_credentials
+            || next_boot::lacks(facts, FileKind::Issued)
+            || !from(Source::Peer).is_empty()
+            || !next_boot::lost_keys(spec, seen, facts).is_empty();
+        if needs_cas && facts.pki.get()?.authority.is_none() {
+            let copied = state::Authority {
+                bootstrap: None,
+                of: Some(of.clone()),
+            };
+            steps.push(Step {
+                secret_transfer: Some(SecretTransfer::CaSet { from: of.clone() }),
+                ..lost(node, copied)
+            });
+        }
+        steps.extend(credentials(spec, node, Reason::Lost).filter(|_| lacks_credentials));
+    }
+    let files = from(Source::Derived);
+    if let Some(peer) = spec.peer(node).filter(|_| !files.is_empty()) {
+        let mut settings = settings(intent, seen)?;
+        if spec.workers.contains_key(node) {
+            settings.extra = settings.extra.of_workers();
+        }
+        steps.push(lost(
+            node,
+            state::FilesRestored {
+                settings,
+                node: peer,
+                files,
+            },
+        ));
+    }
+    Ok(steps)
+}
+
+/// Whether a program or unit of the node is lost. The other steps may need it.
+fn lacks_components(facts: &HostFacts) -> bool {
+    match (facts.components.get(), facts.broken_files.get()) {
+        (Ok(Some(components)), Ok(files)) => {
+            files.keys().any(|path| components.differing.contains(path))
+        }
+        _ => false,
+    }
+}
+
+/// Installs the components of a node again, before its other steps. That may restart containerd, for which a voter needs a permit.
+fn reinstall(
+    intent: &Intent,
+    seen: &Observation,
+    draft: &mut Draft,
+    node: &NodeName,
+    others: Vec<Step>,
+) -> Result<(), Refusal> {
+    preflight::fitting_bundle(intent)?;
+    let spec = &intent.spec;
+    let convergence =
+        Convergence::of_foreign(intent, seen, settings(intent, seen)?, BTreeSet::new());
+    let installs = convergence
+        .bundle()
+        .into_iter()
+        .chain([convergence.installed().into()]);
+    let mut steps = draft.open(
+        seen,
+        installs
+            .map(|state| lost(node, state))
+            .chain(others)
+            .collect(),
+    );
+    steps.push(lost(node, state::UnitsStarted {}));
+    let interrupts = rolling::votes(spec, node) && guard::hosts_a_voter(seen, node)?;
+    if interrupts {
+        steps.push(lost(
+            node,
+            state::Serving {
+                node: convergence.peer(node),
+            },
+        ));
+    }
+    let change = interrupts.then(|| Change::Interrupt { node: node.clone() });
+    draft.add(&format!("Restore the components of {node}"), change, steps);
+    Ok(())
+}
+
+fn lost(node: &NodeName, state: impl Into<HostState>) -> Step {
+    Step::on_host(node, state.into(), Reason::Lost)
+}
+
+/// The settings that files are derived from. They come from the cluster file, so it has to describe the running cluster.
+fn settings(intent: &Intent, seen: &Observation) -> Result<ClusterSettings, Refusal> {
+    let spec = &intent.spec;
+    situation::unchanged(spec, seen)?;
+    // Without an API server, only the manifests show the version.
+    let manifests = spec
+        .control_plane
+        .keys()
+        .filter_map(|node| seen.host(node).ok()?.manifests.get().ok());
+    let pods = manifests.flatten().filter(|(name, _)| {
+        matches!(
+            name.as_str(),
+            "kube-apiserver" | "kube-controller-manager" | "kube-scheduler"
+        )
+    });
+    let mut versions = pods.filter_map(|(_, manifest)| Version::of_image(&manifest.image));
+    if let Some(running) =
+        versions.find(|running| Version::parse(&spec.kubernetes) != Some(*running))
+    {
+        return Err(Refusal::Unchangeable {
+            what: "kubernetesVersion".into(),
+            is: running.to_string(),
+            wanted: spec.kubernetes.clone(),
+        });
+    }
+    let (kind, adopted) = (
+        situation::machine_kind(spec, seen)?,
+        situation::adopted(spec, seen)?,
+    );
+    Ok(situation::settings(intent, seen, kind, adopted))
+}
+
+/// kubeadm creates the rule with the cluster's configuration. So during a bootstrap it is not lost, but not there yet.
+fn authorize_admin(spec: &Spec, seen: &Observation, draft: &mut Draft) {
+    let can_authorize = |node: &&NodeName| {
+        let Ok(Some(api)) = seen.api_at(node) else {
+            return false;
+        };
+        let is_new = matches!(api.notes.get(), Ok(None)) && matches!(api.kubeadm.get(), Ok(None));
+        let has_key = |facts| is_own(spec, node, facts) && next_boot::can_sign(facts);
+        api.forbids_admin && !is_new && seen.host(node).is_ok_and(has_key)
+    };
+    let node = spec
+        .control_plane
+        .keys()
+        .find(can_authorize)
+        .and_then(|node| spec.peer(node));
+    let step = node.map(|node| lost(&node.name.clone(), state::AdminAuthorized { node }));
+    draft.stage(seen, "Authorize admin.conf", None, Vec::from_iter(step));
+}
+
+/// The step that gives the kubelet of a node a new certificate.
+pub(super) fn credentials(spec: &Spec, node: &NodeName, because: Reason) -> Option<Step> {
+    let state = state::KubeletCredentials {
+        node: spec.peer(node)?,
+    };
+    Some(Step::on_host(node, state.into(), because))
+}
+
+/// Gives the kubelets of workers new certificates, with bootstrap tokens that `signer` creates. A later step has to delete those.
+pub(super) fn workers_credentials(
+    spec: &Spec,
+    seen: &Observation,
+    draft: &mut Draft,
+    signer: &NodeName,
+    workers: &[&NodeName],
+    because: &Reason,
+) {
+    let Some(peer) = spec.peer(signer).filter(|_| !workers.is_empty()) else {
+        return;
+    };
+    let serves = Step::on_host(
+        signer,
+        state::Serving { node: peer }.into(),
+        Reason::Prerequisite,
+    );
+    draft.stage(seen, "Wait for the control plane", None, vec![serves]);
+    let steps = workers
+        .iter()
+        .filter_map(|node| credentials(spec, node, because.clone()));
+    let steps = steps.map(|step| Step {
+        secret_transfer: Some(SecretTransfer::JoinToken {
+            from: signer.clone(),
+        }),
+        ..step
+    });
+    draft.stage(
+        seen,
+        "Issue new certificates for the kubelets of workers",
+        None,
+        steps.collect(),
+    );
+}

@@ -1,0 +1,47 @@
+//! The kubelet has a valid certificate.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
+use crate::{NodeName, Observation, kubeadm::Peer, next_boot, observation::FileKind};
+
+/// The kubelet has a kubeconfig and a certificate that has not expired. A control-plane node issues it, and a worker requests it with a bootstrap
+/// token.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct KubeletCredentials {
+    /// This host.
+    pub node: Peer,
+}
+
+impl EndState for KubeletCredentials {
+    fn sentence(&self) -> String {
+        "kubelet has a valid certificate".to_owned()
+    }
+
+    fn details(&self) -> Vec<String> {
+        vec!["the kubelet restarts; its pods keep running".to_owned()]
+    }
+
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            limit_s: 240,
+            change: Needed::None,
+            host: Some(&self.node),
+            interruption: Interruption::Kubelet,
+            rollback: Rollback::Stays,
+            role: Role::OfHost,
+        }
+    }
+
+    fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
+        let facts = seen.host(on)?;
+        facts.pki.get()?;
+        facts.broken_files.get()?;
+        if next_boot::lacks(facts, FileKind::KubeletCredentials) {
+            found.note("the kubelet's credentials", "valid", "none");
+        } else if next_boot::has_expired_kubelet(facts) {
+            found.note("the kubelet's certificate", "valid", "expired");
+        }
+        Ok(())
+    }
+}
