@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::{
-    ansible, backup, bench, convert, create, harness::stage::Stage, lifecycle, maintenance,
+    ansible, backup, bench, convert, create, harness::stage::Stage, health, lifecycle, maintenance,
     membership, release, systems, upgrade,
 };
 
@@ -73,6 +73,7 @@ pub fn chains() -> impl Iterator<Item = &'static Chain> {
         create::CHAINS,
         membership::CHAINS,
         maintenance::CHAINS,
+        health::CHAINS,
         upgrade::CHAINS,
         backup::CHAINS,
         systems::CHAINS,

@@ -9,6 +9,7 @@ mod catalogue;
 mod convert;
 mod create;
 mod harness;
+mod health;
 mod lifecycle;
 mod maintenance;
 mod membership;

@@ -81,7 +81,8 @@ fn returned(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     let words = said(&status);
     let told = words
         .lines()
-        .any(|line| line.contains(AWAY) && line.contains("`quorate convert` switches it"));
+        .any(|line| line.contains(AWAY) && line.contains("kubelet.conf points to"))
+        && words.contains("next: quorate convert");
     stage.check_eq(
         "`quorate status` tells of the one that was left over",
         &(status.status.code(), told),

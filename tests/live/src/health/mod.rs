@@ -1,0 +1,78 @@
+//! A running cluster is broken in many ways. `status` has to name each, and the command that it prints has to help.
+
+mod cluster;
+mod failures;
+mod losses;
+
+use self::cluster::Cluster;
+use crate::catalogue::{Chain, OLDEST, Scenario, Tier};
+
+/// The order matters. `inventory` needs a new cluster, and `changed-address` leaves one that its file does not describe.
+pub const CHAINS: &[Chain] = &[Chain {
+    name: "health",
+    tier: Tier::Full,
+    kubernetes: OLDEST,
+    needs: &[],
+    scenarios: &[
+        Scenario {
+            name: "inventory",
+            about: "`tests/inventory.tsv` has every file, unit, table of rules and object of a new cluster",
+            run: |stage| stage.shared(Cluster::create, losses::inventory),
+        },
+        Scenario {
+            name: "bug-report",
+            about: "`status --report` has logs, and no key or Secret",
+            run: |stage| stage.shared(Cluster::create, cluster::report),
+        },
+        Scenario {
+            name: "slow-host",
+            about: "systemd takes seconds to respond",
+            run: |stage| stage.shared(Cluster::create, failures::slow_host),
+        },
+        Scenario {
+            name: "lost-files",
+            about: "certificates, keys, manifests and settings are deleted or emptied; `reboot` refuses, `apply` restores them, and the node reboots",
+            run: |stage| stage.shared(Cluster::create, losses::files),
+        },
+        Scenario {
+            name: "lost-components",
+            about: "programs and units are deleted, stopped or disabled",
+            run: |stage| stage.shared(Cluster::create, losses::components),
+        },
+        Scenario {
+            name: "lost-objects",
+            about: "add-ons, RBAC rules and Node objects are deleted",
+            run: |stage| stage.shared(Cluster::create, losses::objects),
+        },
+        Scenario {
+            name: "firewall-reload",
+            about: "the shared address loses its redirection, and is left on a second node",
+            run: |stage| stage.shared(Cluster::create, failures::shared_address),
+        },
+        Scenario {
+            name: "blocked-pods",
+            about: "a webhook is dead, and a reboot is given up at a disruption budget",
+            run: |stage| stage.shared(Cluster::create, failures::blocked_pods),
+        },
+        Scenario {
+            name: "year-off",
+            about: "all certificates expire while the machines are off, also those of the kubelets",
+            run: |stage| stage.shared(Cluster::create, failures::year_off),
+        },
+        Scenario {
+            name: "lost-quorum",
+            about: "two nodes are off, and the third one has rebooted",
+            run: |stage| stage.shared(Cluster::create, failures::lost_quorum),
+        },
+        Scenario {
+            name: "stray-member",
+            about: "a snapshot is restored by hand on one node",
+            run: |stage| stage.shared(Cluster::create, failures::stray_member),
+        },
+        Scenario {
+            name: "changed-address",
+            about: "a control-plane node gets another address",
+            run: |stage| stage.shared(Cluster::create, failures::changed_address),
+        },
+    ],
+}];
