@@ -89,6 +89,10 @@ pub(crate) async fn recent(paths: &Paths) -> BTreeMap<String, String> {
 
 /// The end of the newest log of a component's container.
 pub(crate) fn of_container(paths: &Paths, component: &str, bytes_max: u64) -> Option<Vec<u8>> {
+    let container = match component {
+        "kube-flannel" => "flanneld",
+        other => other,
+    };
     let pods = fs::read_dir(paths.at("/var/log/pods")).ok()?.flatten();
     let newest = pods
         .filter(|pod| {
@@ -98,11 +102,7 @@ pub(crate) fn of_container(paths: &Paths, component: &str, bytes_max: u64) -> Op
                 .iter()
                 .any(|prefix| pod.file_name().to_string_lossy().starts_with(prefix))
         })
-        .flat_map(|pod| {
-            [component, component.trim_start_matches("kube-")]
-                .map(|container| pod.path().join(container))
-        })
-        .filter_map(|folder| fs::read_dir(folder).ok())
+        .filter_map(|pod| fs::read_dir(pod.path().join(container)).ok())
         .flat_map(|logs| logs.flatten())
         .filter_map(|log| Some((log.metadata().ok()?.modified().ok()?, log.path())))
         .max_by_key(|(modified, _): &(SystemTime, PathBuf)| *modified)?;
