@@ -24,8 +24,8 @@ use crate::{clients, command::Tools, hosts_file, paths::Paths, random, resolve};
 /// A name that every cluster DNS can resolve.
 const NAME: &str = "kubernetes.default.svc.cluster.local";
 
-/// Time limit for a DNS response.
-const ANSWER_WITHIN: Duration = Duration::from_millis(600);
+/// Time limit for a DNS response. It outlasts the second in which an observation has a low priority.
+const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 
 /// The interval between queries. DNS over UDP sometimes loses a packet.
 const RESEND: Duration = Duration::from_millis(60);
