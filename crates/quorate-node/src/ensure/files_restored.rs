@@ -72,9 +72,14 @@ impl Act for state::FilesRestored {
     }
 }
 
-fn kubeadm<'a>(work: &Work<'a>, wanted: &state::FilesRestored) -> Result<Kubeadm<'a>, ActionError> {
+fn kubeadm<'a>(
+    work: &Work<'a>,
+    wanted: &state::FilesRestored,
+    certificates: Option<&Path>,
+) -> Result<Kubeadm<'a>, ActionError> {
     let restarts_soon = work.claim.intent.spec.control_plane.contains_key(work.node);
     let extra = Extra {
+        certificates,
         restarts_soon,
         ..Extra::default()
     };
@@ -94,7 +99,7 @@ async fn manifest(
     path: &Path,
 ) -> Result<(), ActionError> {
     let name = &*path.file_stem().unwrap_or_default().to_string_lossy();
-    let manifests = kubeadm(work, wanted)?
+    let manifests = kubeadm(work, wanted, None)?
         .manifests(&["control-plane", "all"])
         .await?;
     let text = manifests.get(name).ok_or_else(|| rendered_nothing(name))?;
@@ -108,7 +113,12 @@ async fn kubelet_settings(
     wanted: &state::FilesRestored,
     path: &Path,
 ) -> Result<(), ActionError> {
-    let folder = kubeadm(work, wanted)?.dry_run(&["kubelet-start"]).await?;
+    // kubeadm would take a worker's ca.crt for an external CA, and demand the certificates of a control plane.
+    const NO_CERTIFICATES: &str = "/run/quorate/no-certificates";
+    let folder = kubeadm(work, wanted, Some(Path::new(NO_CERTIFICATES)))?
+        .dry_run(&["kubelet-start"])
+        .await?;
     let bytes = clients::needed(folder.path().join(path.file_name().unwrap_or_default()))?;
-    Ok(durable::write(path, &bytes, 0o644)?)
+    let text = String::from_utf8_lossy(&bytes).replace(NO_CERTIFICATES, "/etc/kubernetes/pki");
+    Ok(durable::write(path, text.as_bytes(), 0o644)?)
 }
