@@ -1,17 +1,24 @@
 //! Admission webhooks that reject writes because they cannot be called. Start at [`unreachable`].
 //!
-//! No request is sent to a webhook. So one that denies writes is not reported, and neither is one with a wrong certificate.
+//! No request is sent to a webhook. So one that denies writes is not reported. Of its certificate only the dates are checked, because an API server
+//! accepts chains that rustls does not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    sync::Arc,
 };
 
 use futures_util::future::{join_all, try_join_all};
 use quorate_kube::{Client, KubeError};
 use quorate_plan::observation::Manifest;
+use quorate_tls::TlsReason;
 use serde_json::Value;
 use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{RootCertStore, pki_types::ServerName},
+};
 
 use super::{lists_within, objects::list, patience};
 use crate::{clients::present, command::Tools, paths::Paths, resolve, shown};
@@ -144,14 +151,28 @@ pub(crate) async fn fault(
             }
         }
     };
-    if !is_direct
-        || timeout(patience(), connects(paths, &host, port))
-            .await
-            .unwrap_or(false)
-    {
+    if !is_direct {
         return Ok(None);
     }
-    Ok(Some(format!("{host}:{port} accepts no connection")))
+    let Ok(Some(stream)) = timeout(patience(), connect(paths, &host, port)).await else {
+        return Ok(Some(format!("{host}:{port} accepts no connection")));
+    };
+    Ok(outdated(stream, target).await.map(|why| why.to_string()))
+}
+
+/// Why the server's certificate is not valid now. `None`: it is, or the server has not shown it in time.
+async fn outdated(stream: TcpStream, target: &Target) -> Option<TlsReason> {
+    let name = match target {
+        Target::Service {
+            namespace, name, ..
+        } => format!("{name}.{namespace}.svc"),
+        Target::Host { name, .. } => name.clone(),
+    };
+    // rustls checks the dates before it looks for an issuer.
+    let client = TlsConnector::from(Arc::new(quorate_tls::client(RootCertStore::empty())));
+    let handshake = Box::pin(client.connect(ServerName::try_from(name).ok()?, stream));
+    let why = TlsReason::of(&timeout(patience() / 2, handshake).await.ok()?.err()?);
+    matches!(why, TlsReason::Expired | TlsReason::NotYetValid).then_some(why)
 }
 
 async fn has_ready_pod(client: &Client, namespace: &str, name: &str) -> Result<bool, KubeError> {
@@ -163,7 +184,7 @@ async fn has_ready_pod(client: &Client, namespace: &str, name: &str) -> Result<b
     Ok(endpoints.any(|endpoint| endpoint["conditions"]["ready"] != false))
 }
 
-async fn connects(paths: &Paths, host: &str, port: u16) -> bool {
+async fn connect(paths: &Paths, host: &str, port: u16) -> Option<TcpStream> {
     let addresses = resolve::resolve(paths, &Tools::default(), host)
         .await
         .unwrap_or_default();
@@ -176,15 +197,43 @@ async fn connects(paths: &Paths, host: &str, port: u16) -> bool {
     });
     join_all(attempts)
         .await
-        .iter()
-        .any(|one| matches!(one, Ok(Ok(_))))
+        .into_iter()
+        .find_map(|one| one.ok()?.ok())
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_dates_of_a_certificate_count() {
+        for (last_year, expected) in [(2020, Some(TlsReason::Expired)), (2999, None)] {
+            let (key, mut params) = (
+                rcgen::KeyPair::generate().unwrap(),
+                rcgen::CertificateParams::default(),
+            );
+            params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+            let pem = params.self_signed(&key).unwrap().pem().into_bytes();
+            let roots = quorate_tls::roots(&pem).unwrap();
+            let (server, _) =
+                quorate_tls::peer(roots, &pem, key.serialize_pem().as_bytes()).unwrap();
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let stream = TcpStream::connect(listener.local_addr().unwrap())
+                .await
+                .unwrap();
+            let served =
+                TlsAcceptor::from(Arc::new(server)).accept(listener.accept().await.unwrap().0);
+            let target = Target::Host {
+                name: "hook.example.org".into(),
+                port: 443,
+            };
+            assert_eq!(tokio::join!(outdated(stream, &target), served).0, expected);
+        }
+    }
 
     #[test]
     fn a_url_gives_host_and_port() {
