@@ -16,6 +16,7 @@ mod conversion;
 mod conversion_api;
 mod endpoint;
 mod etcd;
+mod etcd_data;
 pub(crate) mod etcd_volume;
 mod flows;
 mod held;
@@ -47,15 +48,12 @@ use std::{
 use quorate_plan::{
     Missing, Seen,
     dry_run::FILES,
-    observation::{
-        Bootstrap, DryRun, EtcdData, HostFacts, HostMark, HostReport, Look, MemberMark, StaticPod,
-    },
+    observation::{Bootstrap, DryRun, HostFacts, HostMark, HostReport, Look, StaticPod},
     seen::Why,
 };
 use tokio::time::timeout;
 
 use crate::{
-    clients::flag_of,
     command::Tools,
     durable::{self, FileError},
     fence::Fences,
@@ -76,6 +74,7 @@ pub(crate) use conversion_api::unsigned;
 pub(crate) use endpoint::has_pod_network;
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
+pub(crate) use etcd_data::{ETCD_DATA, has_wal, member_mark};
 pub(crate) use held::KUBELET;
 pub(crate) use kubelet::environment;
 pub(crate) use machine::{Disk, disk, os_field};
@@ -231,8 +230,8 @@ async fn collect(
         old_address::look(paths, &tools),
         blocking(shared_address::WHAT, paths, shared_address::look),
         Box::pin(static_pods::look(paths, &tools, &manifests)),
-        etcd_data(paths, &with_etcd),
-        free_for_etcd(paths, &with_etcd),
+        etcd_data::look(paths, &with_etcd),
+        etcd_data::free_bytes(paths, &with_etcd),
         blocking("mounts below the kubelet's folder", paths, held::look),
         blocking("scheduled backups", paths, backups::look),
         blocking("the last restore", paths, backups::restore),
@@ -421,7 +420,7 @@ async fn files(paths: &Paths, binary: &str, session_cache: &SessionCache) -> Fil
 
 /// Quorate's ownership marker on this host.
 pub(crate) fn mark(paths: &Paths) -> Result<Option<HostMark>, FileError> {
-    durable::read_json(&paths.state("mark.json"))
+    durable::read_derived_json(&paths.state("mark.json"))
 }
 
 /// The bootstrap that is recorded on this host.
@@ -447,59 +446,6 @@ fn dry_run(paths: &Paths) -> Result<Option<DryRun>, FileError> {
         kubelet::look_at_resolver(paths, kubelet);
     }
     Ok(dry_run)
-}
-
-/// The marker of the empty-data guard.
-pub(crate) fn member_mark(paths: &Paths) -> Result<Option<MemberMark>, FileError> {
-    durable::read_json(&paths.state("etcd-member.json"))
-}
-
-/// kubeadm's default folder for etcd's data.
-pub(crate) const ETCD_DATA: &str = "/var/lib/etcd";
-
-/// Whether an etcd data folder contains a write-ahead log.
-pub(crate) fn has_wal(paths: &Paths, data: &str) -> bool {
-    std::fs::read_dir(paths.at(data).join("member/wal")).is_ok_and(|mut dir| dir.next().is_some())
-}
-
-/// etcd's data folder according to its manifest.
-fn data_folder(
-    manifests: &Seen<BTreeMap<String, quorate_plan::observation::Manifest>>,
-) -> Result<String, Missing> {
-    let data = flag_of(manifests.get()?, "etcd", "data-dir");
-    Ok(data.unwrap_or(ETCD_DATA).to_owned())
-}
-
-async fn free_for_etcd(
-    paths: &Paths,
-    manifests: &Seen<BTreeMap<String, quorate_plan::observation::Manifest>>,
-) -> Seen<Option<u64>> {
-    let data = match data_folder(manifests) {
-        Ok(data) => data,
-        Err(missing) => return Seen::Unknown(missing),
-    };
-    blocking("free space for etcd's data", paths, move |paths| {
-        let data = paths.at(data);
-        let there = data.exists().then(|| disk(&data)).transpose()?;
-        Ok::<_, FileError>(there.map(|disk| disk.free_bytes))
-    })
-    .await
-}
-
-async fn etcd_data(
-    paths: &Paths,
-    manifests: &Seen<BTreeMap<String, quorate_plan::observation::Manifest>>,
-) -> Seen<EtcdData> {
-    let data = match data_folder(manifests) {
-        Ok(data) => data,
-        Err(missing) => return Seen::Unknown(missing),
-    };
-    blocking("etcd's data and marker", paths, move |paths| {
-        let marker = member_mark(paths)?;
-        let wal = has_wal(paths, &data);
-        Ok::<_, FileError>(EtcdData { wal, marker })
-    })
-    .await
 }
 
 /// Converts a result to a fact, or to the reason why it is missing.
@@ -585,7 +531,7 @@ mod tests {
         assert!(facts.images.get().unwrap().is_empty());
         assert_eq!(facts.pki.get().unwrap(), &Default::default());
         assert!(facts.manifests.get().unwrap().is_empty());
-        assert_eq!(facts.etcd_data.get().unwrap(), &EtcdData::default());
+        assert_eq!(facts.etcd_data.get().unwrap(), &Default::default());
         assert_eq!(facts.bootstrap.get().unwrap(), &None);
         assert_eq!(facts.rendered.get().unwrap(), &None);
         assert_eq!(facts.balancer.get().unwrap(), &None);
@@ -594,15 +540,5 @@ mod tests {
         assert_eq!(report.api.get().unwrap(), &None);
         // This machine has no /etc/machine-id. So that fact is missing, and all others are known.
         assert!(facts.machine.get().is_err());
-    }
-
-    #[test]
-    fn data_is_a_log_not_a_folder() {
-        let machine = testing::machine();
-        assert!(!has_wal(&machine.paths, ETCD_DATA));
-        std::fs::create_dir_all(machine.paths.at("/var/lib/etcd/member/wal")).unwrap();
-        assert!(!has_wal(&machine.paths, ETCD_DATA));
-        machine.write("/var/lib/etcd/member/wal/0.wal", "x");
-        assert!(has_wal(&machine.paths, ETCD_DATA));
     }
 }
