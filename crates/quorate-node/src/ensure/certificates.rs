@@ -27,9 +27,12 @@ use crate::{
     utc,
 };
 
-/// The staging folder. It is on the file system on which the certificates will be.
-fn staging(paths: &Paths) -> PathBuf {
-    paths.kubernetes(".quorate-certificates")
+/// Creates an empty staging folder. It is on the file system on which the certificates will be.
+fn empty_staging(paths: &Paths) -> Result<PathBuf, ActionError> {
+    let staging = paths.kubernetes(".quorate-certificates");
+    removal::remove_folder(&staging)?;
+    durable::private_folder(&staging)?;
+    Ok(staging)
 }
 
 /// The kubeconfigs of every control-plane node.
@@ -86,10 +89,8 @@ pub(super) async fn issue_leaves(
     if wrong.is_empty() {
         return Ok(());
     }
-    let staging = staging(paths);
-    removal::remove_folder(&staging)?;
+    let staging = empty_staging(paths)?;
     durable::private_folder(&staging.join("etcd"))?;
-    durable::private_folder(&staging)?;
     for name in CA_FILES {
         let (from, to) = (paths.pki(name), staging.join(name));
         fs::hard_link(&from, &to).map_err(FileError::new("link", &to))?;
@@ -196,9 +197,7 @@ pub(super) async fn issue_kubeconfigs(
     if wrong.is_empty() {
         return Ok(());
     }
-    let staging = staging(paths);
-    removal::remove_folder(&staging)?;
-    durable::private_folder(&staging)?;
+    let staging = empty_staging(paths)?;
     let extra = Extra::default();
     let kubeadm = Kubeadm::new(paths, work.tools, settings, node, &extra, TOOL_WITHIN)?;
     for name in wrong {
