@@ -177,7 +177,7 @@ async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> S
     }
 }
 
-/// The end of the last container log that is newer than the manifest. `None`: there is no recent one.
+/// The end of the last container log that is newer than the manifest and the boot. `None`: there is no recent one.
 fn last_log(paths: &Paths, name: &str) -> Option<String> {
     let changed = |path: &PathBuf| {
         std::fs::metadata(path)
@@ -196,7 +196,9 @@ fn last_log(paths: &Paths, name: &str) -> Option<String> {
         .filter_map(|path| Some((changed(&path)?, path)))
         .max()?;
     let age = SystemTime::now().duration_since(at).unwrap_or_default();
-    if at < manifest || age > LOG_AGE_MAX {
+    // /run is created at each boot. Before Linux 5.18, it has no time of creation.
+    let booted = std::fs::metadata(paths.at("/run")).and_then(|meta| meta.created());
+    if at < manifest || booted.is_ok_and(|booted| at < booted) || age > LOG_AGE_MAX {
         return None;
     }
     let mut file = crate::durable::open(&path).ok()?;
@@ -364,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_an_earlier_manifest_says_nothing() {
+    fn a_log_of_an_earlier_manifest_or_boot_says_nothing() {
         let machine = testing::machine();
         let log = "/var/log/pods/kube-system_kube-scheduler-cp1_a1/kube-scheduler/0.log";
         machine.write(log, "old\n");
@@ -391,6 +393,19 @@ mod tests {
         assert_eq!(last_log(&machine.paths, "kube-scheduler").unwrap(), "old\n");
         set(log, earlier - LOG_AGE_MAX);
         assert_eq!(last_log(&machine.paths, "kube-scheduler"), None);
+        set(log, earlier);
+        machine.write("/run/utmp", "");
+        let knows_boot = machine
+            .paths
+            .at("/run")
+            .metadata()
+            .unwrap()
+            .created()
+            .is_ok();
+        assert_eq!(
+            last_log(&machine.paths, "kube-scheduler").is_none(),
+            knows_boot
+        );
     }
 
     #[test]
