@@ -5,7 +5,10 @@
 //! Once a second it opens a connection to the local load balancer, and releases the address if that fails. A unit loads the rules at boot, before the
 //! network starts. A watchdog loads them again after a firewall has deleted them.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use quorate_plan::{
     NodeName, Seen,
@@ -106,7 +109,7 @@ pub(crate) fn files(paths: &Paths, note: &Note) -> [(std::path::PathBuf, String,
     [
         (paths.state(RULES), rules(note), 0o600),
         (paths.unit(RULES_UNIT), rules_unit(), 0o644),
-        (paths.at(CHECK), check(), 0o755),
+        (paths.at(CHECK), check(note.own), 0o755),
         (paths.at(CONFIG), config(note), 0o644),
         (paths.unit(UNIT), unit(), 0o644),
     ]
@@ -123,7 +126,11 @@ pub(crate) fn needed_files(paths: &Paths) -> Vec<String> {
 
 fn intact(paths: &Paths, note: &Note) -> Result<bool, FileError> {
     for (path, text, _) in files(paths, note) {
-        if durable::read(&path)?.as_deref() != Some(text.as_bytes()) {
+        let found = durable::read(&path)?.unwrap_or_default();
+        // Earlier releases check the load balancer at the loopback address.
+        let is_earlier =
+            path == paths.at(CHECK) && found == check(Ipv4Addr::LOCALHOST.into()).as_bytes();
+        if found != text.as_bytes() && !is_earlier {
             return Ok(false);
         }
     }
@@ -177,11 +184,13 @@ fn config(note: &Note) -> String {
 
 /// The script that checks the load balancer. If a connection stays open, the load balancer has forwarded it to a backend, which waits for the
 /// client's first bytes.
-fn check() -> String {
+///
+/// It fails if the host has lost its `own` address. keepalived then no longer hears its peers, and would take the shared address from them.
+fn check(own: IpAddr) -> String {
     format!(
         "#!/bin/bash\n\
          # Written by Quorate; changes are overwritten. Whether the balancer on this host leads on.\n\
-         exec 2>/dev/null 3<>/dev/tcp/127.0.0.1/{BALANCER_ON_CONTROL_PLANE} || exit 1\n\
+         exec 2>/dev/null 3<>/dev/tcp/{own}/{BALANCER_ON_CONTROL_PLANE} || exit 1\n\
          read -r -t 0.5 -N 1 -u 3\n\
          [ $? -gt 128 ]\n"
     )

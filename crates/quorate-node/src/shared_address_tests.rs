@@ -69,8 +69,9 @@ fn the_check_asks_for_a_connection_that_is_kept() {
     let run = |port: u16| {
         let file = folder.path().join("check");
         let own = format!("127.0.0.1/{BALANCER_ON_CONTROL_PLANE}");
-        let text = check().replace(&own, &format!("127.0.0.1/{port}"));
-        assert_ne!(text, check());
+        let real = check(Ipv4Addr::LOCALHOST.into());
+        let text = real.replace(&own, &format!("127.0.0.1/{port}"));
+        assert_ne!(text, real);
         fs::write(&file, text).unwrap();
         let status = std::process::Command::new("bash").arg(&file).status();
         status.unwrap().success()
@@ -97,6 +98,11 @@ fn what_was_written_is_known_to_be_changed() {
     for (path, text, mode) in files(&machine.paths, &note) {
         durable::write(&path, text.as_bytes(), mode).unwrap();
     }
+    assert!(intact(&machine.paths, &note).unwrap());
+    machine.write(
+        CHECK,
+        include_str!("../../quorate/tests/released/host/etc/quorate/balancer-serves"),
+    );
     assert!(intact(&machine.paths, &note).unwrap());
     machine.write(CONFIG, "vrrp_instance mine {}\n");
     assert!(!intact(&machine.paths, &note).unwrap());

@@ -224,8 +224,12 @@ fn name_of(
         Some(machine) => {
             let is_replaced =
                 matches!(&intent.goal, Goal::Replace { node, with: None, .. } if *node == name);
-            let has_left = Quorum::of(seen)?
-                .is_some_and(|quorum| matches!(peers_account(seen, &quorum, id), Account::Gone(_)));
+            // The leader may still report a connection to a member that runs on the host at the new address.
+            let has_moved = matches!(seen.etcd_at(&name), Ok(Some(view)) if view.member == id && view.leader.is_none());
+            let has_left = has_moved
+                || Quorum::of(seen)?.is_some_and(|quorum| {
+                    matches!(peers_account(seen, &quorum, id), Account::Gone(_))
+                });
             if is_replaced && has_left {
                 return Ok(Some(name));
             }
