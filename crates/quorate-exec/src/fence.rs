@@ -324,6 +324,11 @@ pub async fn release_left_over<H: Hosts, I>(
     true
 }
 
+/// Whether a command of this operator would be refused, because an operation is running or another operator has to finish one.
+pub fn blocks<H: Hosts, I>(world: &Environment<H, I>, seen: &Observation, intent: &Intent) -> bool {
+    !in_force(seen, intent, &world.operator(&identity::new_run_id())).is_empty()
+}
+
 /// Returns a refusal for each active operation of another operator.
 fn in_force(seen: &Observation, intent: &Intent, operator: &Operator) -> Vec<Refusal> {
     let mut found: BTreeMap<(String, String), BTreeSet<NodeName>> = BTreeMap::new();

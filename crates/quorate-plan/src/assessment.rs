@@ -169,6 +169,16 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
 }
 
 impl Assessment {
+    /// Replaces the commands that the lock of another operation would refuse.
+    pub fn wait_for_lock(&mut self) {
+        for problem in &mut self.problems {
+            if matches!(&problem.next, Next::Command(command) if !command.starts_with("quorate explain "))
+            {
+                problem.next = Next::Command("quorate explain operation-in-progress".into());
+            }
+        }
+    }
+
     /// The role that tolerates the fewest failures, if that is not etcd. Because of it, the cluster survives fewer failures than its etcd members
     /// would.
     pub fn weakest_role(&self) -> Option<&RoleHolders> {
@@ -195,7 +205,7 @@ impl Judge<'_> {
         self.note(Problem::on_node(kind, node, what));
     }
 
-    /// `apply` refuses during an upgrade, and for a cluster that has to be converted. Those commands are the next step then.
+    /// Names another next step where `apply` would refuse: before and during an upgrade, and for a cluster that has to be converted.
     fn finish_first(&mut self) {
         let (spec, seen) = (&self.intent.spec, self.seen);
         let config = seen
@@ -206,6 +216,9 @@ impl Judge<'_> {
         let needs_conversion = config.is_some_and(|config| config.adopted.is_some())
             && spec.control_plane.len() > 1
             && matches!(Quorum::of(seen), Ok(Some(quorum)) if quorum.voter_count() == 1);
+        let other_version = config
+            .map(|config| &config.kubernetes)
+            .filter(|running| **running != spec.kubernetes);
         let apply = ProblemKind::NotJoined.next();
         for problem in self
             .problems
@@ -216,11 +229,22 @@ impl Judge<'_> {
                 problem.code,
                 ProblemKind::FileLost | ProblemKind::UnitDisabled | ProblemKind::AdminForbidden
             );
-            problem.next = match (seen.upgrading_to(spec), is_loss) {
-                (Some(_), true) => Next::Manual("restore it by hand, because `quorate apply` refuses until the upgrade is finished".into()),
-                (Some(_), false) => Next::Command("quorate upgrade".into()),
-                (None, false) if needs_conversion && problem.code != ProblemKind::UnitStopped => Next::Command("quorate convert".into()),
-                (None, _) => continue,
+            let is_upgrading = seen.upgrading_to(spec).is_some();
+            // An upgrade takes the first node out of the load balancers before any host records it.
+            let has_drained =
+                other_version.is_some() && problem.code == ProblemKind::BalancerDiffers;
+            problem.next = if is_upgrading && is_loss {
+                Next::Manual("restore it by hand, because `quorate apply` refuses until the upgrade is finished".into())
+            } else if is_upgrading || has_drained {
+                Next::Command("quorate upgrade".into())
+            } else if let Some(running) = other_version {
+                Next::Manual(format!(
+                    "name the running version {running} in the cluster file, then run `quorate apply`"
+                ))
+            } else if needs_conversion && !is_loss && problem.code != ProblemKind::UnitStopped {
+                Next::Command("quorate convert".into())
+            } else {
+                continue;
             };
         }
     }

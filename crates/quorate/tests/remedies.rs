@@ -2,7 +2,12 @@
 
 use std::{collections::BTreeMap, fs, io::Read as _, os::unix::fs::PermissionsExt as _};
 
-use quorate_testkit::{World, inventory, rng::Rng};
+use quorate::state::Directories;
+use quorate_testkit::{
+    World, inventory,
+    memory::{Fault, Script},
+    rng::Rng,
+};
 use serde_json::Value;
 
 use crate::{
@@ -32,19 +37,61 @@ const FAILURES: [(&str, Option<&str>); 16] = [
     ("dns-on HOST", None),
 ];
 
+/// A cluster for [`OPERATIONS`]. Without backups, it is faster to simulate.
+const PLAIN: &str = "masters=3 workers=1 balancers=shared hosts=given";
+
+/// Commands that may be killed, each with its cluster and what happens before it.
+const OPERATIONS: [(&str, &str, &[&str]); 10] = [
+    ("apply", PLAIN, &[]),
+    ("apply", PLAIN, &["apply", "cluster swap=3:4"]),
+    ("replace cp-1", PLAIN, &["apply"]),
+    ("replace w-1", PLAIN, &["apply"]),
+    ("reboot cp-1 w-1", PLAIN, &["apply"]),
+    ("etcd defrag", PLAIN, &["apply"]),
+    (
+        "certs renew",
+        PLAIN,
+        &[
+            "apply",
+            "set cp-1 certificates-days=9",
+            "expire-kubelet w-1",
+        ],
+    ),
+    (
+        "tune",
+        PLAIN,
+        &[
+            "apply",
+            "want etcd: { timers: { heartbeatMs: 250, electionMs: 2500 } }",
+        ],
+    ),
+    (
+        "upgrade",
+        PLAIN,
+        &["apply", "cluster kubernetes=1.35.5 bundle=1.35.5"],
+    ),
+    (
+        "convert",
+        "masters=1 workers=1 balancers=0 hosts=given cni=none",
+        &["apply", "unmanaged", "cluster masters=3 balancers=1"],
+    ),
+];
+
 struct Trial {
     lab: Lab,
-    healthy: World,
+    start: World,
     _folder: tempfile::TempDir,
 }
 
 impl Trial {
-    async fn new() -> Self {
+    async fn new(settings: &str, events: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let lab = Lab::with_settings(folder.path(), CLUSTER);
-        happen(&lab, "apply").await;
+        let lab = Lab::with_settings(folder.path(), settings);
+        for event in events {
+            happen(&lab, event).await;
+        }
         Self {
-            healthy: lab.shared.world(),
+            start: lab.shared.world(),
             lab,
             _folder: folder,
         }
@@ -54,11 +101,11 @@ impl Trial {
         Box::pin(run(&self.lab, command, String::new())).await
     }
 
-    /// Starts again from the healthy cluster.
+    /// Goes back to `start` before the events.
     async fn suffer(&self, events: &[&str]) {
         self.lab.shared.change(|world| {
             let now_ms = world.now_ms;
-            *world = self.healthy.clone();
+            *world = self.start.clone();
             world.now_ms = now_ms;
         });
         for event in events.iter().copied().chain(["wait 30"]) {
@@ -89,9 +136,19 @@ impl Trial {
             let Some(next) = status
                 .lines()
                 .find_map(|line| line.trim().strip_prefix("next: "))
+                // There is no cluster yet.
+                .or(status
+                    .starts_with("[exit 12]")
+                    .then_some("quorate apply -f @/demo.yaml"))
             else {
                 break;
             };
+            // Where the operator has a choice, they take the command.
+            let next = next
+                .split_once(", or run `")
+                .map_or(next.to_owned(), |(_, command)| {
+                    command.replace('`', " -f @/demo.yaml")
+                });
             if next.starts_with("quorate ") && !next.starts_with("quorate explain ") {
                 let said = self.run(&format!("{next} --yes")).await;
                 // Another problem may be left.
@@ -141,7 +198,7 @@ fn losses(control_plane_node: &str) -> Vec<(String, String)> {
 
 #[tokio::test(start_paused = true)]
 async fn every_lost_item_is_named_and_restored() {
-    let (trial, mut wrong) = (Trial::new().await, String::new());
+    let (trial, mut wrong) = (Trial::new(CLUSTER, &["apply"]).await, String::new());
     for (event, sign) in losses("cp-1") {
         trial.suffer(&[&event]).await;
         let problems = trial.problems().await;
@@ -158,7 +215,11 @@ async fn every_lost_item_is_named_and_restored() {
 /// Each failure alone, and together with a seeded sample of losses on another host. Only one voter is lost at a time.
 #[tokio::test(start_paused = true)]
 async fn the_next_step_leads_out_of_every_failure() {
-    let (trial, mut wrong, mut rng) = (Trial::new().await, String::new(), Rng::new(1));
+    let (trial, mut wrong, mut rng) = (
+        Trial::new(CLUSTER, &["apply"]).await,
+        String::new(),
+        Rng::new(1),
+    );
     let mut losses = losses("cp-2");
     // A simulated member stops as soon as it lacks its manifest or a file of the CAs.
     losses.retain(|(event, _)| {
@@ -188,6 +249,70 @@ async fn the_next_step_leads_out_of_every_failure() {
     assert!(wrong.is_empty(), "{wrong}");
 }
 
+/// Kills each command at every `QUORATE_KILL_EVERY`th effect, from a seeded start.
+#[tokio::test(start_paused = true)]
+async fn the_next_step_finishes_a_killed_command() {
+    let every = std::env::var("QUORATE_KILL_EVERY").map_or(25, |text| text.parse().unwrap());
+    let (mut wrong, mut rng) = (String::new(), Rng::new(1));
+    for (command, settings, events) in OPERATIONS {
+        let trial = Trial::new(settings, events).await;
+        let known = Directories::below(&trial.lab.directory)
+            .cluster(&trial.lab.spec().name)
+            .control_plane_nodes();
+        let nodes = fs::read(&known).ok();
+        // The first effects take the lock.
+        let first = *rng.one_of(&Vec::from_iter((4..12).take(every)));
+        for effect in (first..).step_by(every) {
+            trial.suffer(&[]).await;
+            // The last round may have made this machine forget a removed node.
+            if let Some(nodes) = &nodes {
+                fs::write(&known, nodes).unwrap();
+            }
+            trial.lab.fault.set(Script::at(effect, Fault::KillAfter));
+            let said = trial
+                .run(&format!("quorate {command} --yes -f @/demo.yaml"))
+                .await;
+            if !said.starts_with("[killed]") {
+                assert!(said.starts_with("[exit 0]"), "{said}");
+                break;
+            }
+            happen(&trial.lab, "wait 120").await;
+            if let Err(read) = trial.follow(None).await {
+                wrong += &format!("== {command}, killed after effect {effect}{read}");
+            }
+        }
+        assert_eq!(trial.lab.shared.violations(), [""; 0]);
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_operators_lock_comes_before_a_command() {
+    let trial = Trial::new(PLAIN, &["apply"]).await;
+    trial
+        .suffer(&["as bob", "fault kill-before booted again"])
+        .await;
+    trial.run("quorate reboot w-1 --yes -f @/demo.yaml").await;
+    let problems = trial.problems().await;
+    assert!(
+        problems.contains("quorate explain operation-in-progress"),
+        "{problems}"
+    );
+    trial.run("quorate lock break --yes -f @/demo.yaml").await;
+    assert_eq!(trial.follow(None).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_before_an_upgrade_is_restored_with_the_running_version() {
+    let trial = Trial::new(PLAIN, &["apply", "cluster kubernetes=1.35.5 bundle=1.35.5"]).await;
+    trial
+        .suffer(&["delete-file cp-2 /etc/kubernetes/scheduler.conf"])
+        .await;
+    assert!(trial.problems().await.contains("running version 1.35.4"));
+    let by_hand = "cluster kubernetes=1.35.4 bundle=1.35.4";
+    assert_eq!(trial.follow(Some(by_hand)).await, Ok(()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_report_has_none_of_the_operators_secrets() {
     let folder = tempfile::tempdir().unwrap();
@@ -215,7 +340,7 @@ async fn a_report_has_none_of_the_operators_secrets() {
 
     // Runs are ordered by the second in which they began.
     fs::remove_dir_all(
-        quorate::state::Directories::below(&lab.directory)
+        Directories::below(&lab.directory)
             .cluster(&lab.spec().name)
             .runs(),
     )

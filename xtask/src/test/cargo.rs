@@ -26,10 +26,24 @@ impl Test<'_> {
         )
     }
 
-    /// Runs the tests of plans and complete runs in the simulated cluster, and the simulation with its default number of seeds.
+    /// Runs the tests of plans and complete runs in the simulated cluster, and the simulation with its default number of seeds. Then follows the
+    /// advice of `status` after every kill of a command, of which the main tier takes a sample.
     pub(super) fn simulated(&mut self) -> Result<()> {
         let tests = "--lib --test clusters --test simulation";
-        self.optimised("Runs in the simulated cluster", tests, &[])
+        self.optimised("Runs in the simulated cluster", tests, &[])?;
+        self.cargo_tests(
+            "Build the tests",
+            "Next steps after each kill",
+            &[
+                "--workspace",
+                "--exclude",
+                MODEL,
+                "--test",
+                "main",
+                "finishes_a_killed_command",
+            ],
+            &[("QUORATE_KILL_EVERY", "1".into())],
+        )
     }
 
     /// Runs the model checker with its full bounds, and the simulation with many seeds. The numbers of states and seeds are printed below the step.

@@ -86,14 +86,7 @@ impl Judge<'_> {
                 node,
                 "the node accepts no pods: Quorate has cordoned it for an operation that is not finished",
             );
-            let is_running = self.seen.hosts.values().any(|host| {
-                host.get()
-                    .and_then(|facts| facts.fencing.get())
-                    .is_ok_and(|lock| lock.connected)
-            });
-            self.note(if is_running {
-                problem.run("quorate lock show")
-            } else if self.seen.upgrading_to(spec).is_some() {
+            self.note(if self.seen.upgrading_to(spec).is_some() {
                 problem.run("quorate upgrade")
             } else {
                 problem

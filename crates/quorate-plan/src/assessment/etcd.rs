@@ -7,6 +7,7 @@ use crate::{
     MemberId, NodeName, Observation,
     guard::{QUOTA_PERCENT_MAX, near_quota},
     health::{host_of, moved_member},
+    next_boot::is_own,
     observation::Member,
     quorum::{Quorum, needed},
     seen::Missing,
@@ -130,11 +131,27 @@ impl Judge<'_> {
             self.problem(ProblemKind::AddressChanged, node, what);
         } else {
             match quorum.by_peer_url(&url) {
-                None => self.problem(
-                    ProblemKind::NotJoined,
-                    node,
-                    format!("etcd has no member at {url}"),
-                ),
+                None => {
+                    let problem = Problem::on_node(
+                        ProblemKind::NotJoined,
+                        node,
+                        format!("etcd has no member at {url}"),
+                    );
+                    // `apply` does not reset the host of a removed member.
+                    let was_voter = self
+                        .seen
+                        .host(node)
+                        .and_then(|facts| facts.etcd_data.get())
+                        .is_ok_and(|data| data.wal && data.marker.is_some());
+                    let is_own = self
+                        .seen
+                        .host(node)
+                        .is_ok_and(|facts| is_own(&self.intent.spec, node, facts));
+                    self.note(match was_voter && is_own {
+                        true => problem.run(format!("quorate replace {node}")),
+                        false => problem,
+                    });
+                }
                 Some((id, member)) if member.learner => self.problem(
                     ProblemKind::NotJoined,
                     node,

@@ -5,7 +5,7 @@ mod report;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_exec::observe_patiently;
+use quorate_exec::{fence, observe_patiently};
 use quorate_plan::assessment::assess;
 
 use crate::{
@@ -51,7 +51,10 @@ pub async fn run(
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe_patiently(&world, &intent).await;
-    let judged = assess(&intent, &seen);
+    let mut judged = assess(&intent, &seen);
+    if fence::blocks(&world, &seen, &intent) {
+        judged.wait_for_lock();
+    }
     let status = assessment::Status {
         cluster: intent.spec.name.to_string(),
         endpoint: intent.spec.endpoint.to_string(),
