@@ -22,7 +22,7 @@ pub const IGNORED: &str = "--ignore-preflight-errors=SystemVerification";
 /// Runs this scenario. It opens all ports between the hosts, so it is the last of its chain.
 pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     // kubeadm is going to turn a worker into a control-plane node, and the rules of the cluster file block workers from etcd.
-    cluster.hosts.open_all()?;
+    cluster.hosts.open_all(&[])?;
     let kubeadm = Kubeadm { cluster };
     kubeadm.configuration(stage)?;
     kubeadm.worker(stage)?;

@@ -185,19 +185,23 @@ impl Bare {
         })
     }
 
-    /// Lets every host connect to every other, whatever its role in the cluster file.
-    pub fn open_all(&self) -> Result<()> {
+    /// Lets all hosts and `more` addresses connect to each other, whatever their roles in the cluster file.
+    pub fn open_all(&self, more: &[Ipv4Addr]) -> Result<()> {
         self.runtime.block_on(async {
             let hosts = self.cluster.hosts().await?;
-            let all: std::collections::BTreeSet<Ipv4Addr> =
-                hosts.iter().map(|host| host.address).collect();
-            let openings = [Transport::Tcp, Transport::Udp].map(|transport| Opening {
-                from: all.clone(),
-                to: all.clone(),
-                transport,
-                first: 1,
-                last: u16::MAX,
-            });
+            let all: std::collections::BTreeSet<Ipv4Addr> = hosts
+                .iter()
+                .map(|host| host.address)
+                .chain(more.iter().copied())
+                .collect();
+            let openings =
+                [Transport::Tcp, Transport::Udp, Transport::Vrrp].map(|transport| Opening {
+                    from: all.clone(),
+                    to: all.clone(),
+                    transport,
+                    first: 1,
+                    last: u16::MAX,
+                });
             Ok(self.cluster.open_only(&openings).await?)
         })
     }

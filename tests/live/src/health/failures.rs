@@ -225,6 +225,17 @@ pub fn changed_address(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let mut trust = vec!["trust", "-f", &cluster.file];
     trust.extend(prints.iter().flat_map(|print| ["--expect", print]));
     stage.succeed(&trust)?;
+    // The firewall between the hosts does not know the new address yet, so cp-3 could serve no client.
+    cluster.names(stage, &["address-changed"])?;
+    stage.wait("another node serves the endpoint", MINUTE, |stage| {
+        let holders =
+            cluster.assessment(stage).unwrap_or_default()["sharedAddress"]["holders"].take();
+        !holders.to_string().contains("cp-3")
+            && cluster
+                .as_admin("kubectl get --raw /readyz --request-timeout 3s")
+                .is_ok()
+    });
+    hosts.open_all(&[NEW.parse()?, address.parse()?])?;
     cluster.follow(stage, &["address-changed"], "replace cp-3")?;
     let members = hosts.run("cp-1", &format!("{ETCDCTL} member list"))?;
     stage.check(
@@ -232,6 +243,31 @@ pub fn changed_address(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         members.contains(NEW) && members.lines().count() == 3,
     );
     Ok(())
+}
+
+/// Runs the scenario `full-disk`. etcd moves to a small file system, and back.
+pub fn full_disk(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let move_data = |remount: &str| {
+        cluster.hosts.run("cp-3", &format!("systemctl stop kubelet; pkill -KILL -x etcd; while pgrep -x etcd; do sleep 0.1; done
+        mv /var/lib/etcd/member /root/moved; {remount} /var/lib/etcd; mv /root/moved /var/lib/etcd/member; systemctl start kubelet"))
+    };
+    move_data("mount -t tmpfs -o size=300m,mode=700 tmpfs")?;
+    stage.wait("the member runs on the small disk", 2 * MINUTE, |stage| {
+        cluster
+            .assessment(stage)
+            .is_ok_and(|all| all["healthyVoters"] == 3)
+    });
+    let text = cluster.names(stage, &["disk-full"])?;
+    stage.check(
+        "the advice is to free space",
+        text.contains("next: free space on cp-3"),
+    );
+    stage.check(
+        "the member does not count for the next failure",
+        text.contains("control-plane node: no"),
+    );
+    move_data("umount")?;
+    healthy(stage, &cluster.file, 3 * MINUTE)
 }
 
 /// Runs the scenario `slow-host`.

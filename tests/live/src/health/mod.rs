@@ -55,6 +55,11 @@ pub const CHAINS: &[Chain] = &[Chain {
             run: |stage| stage.shared(Cluster::create, failures::blocked_pods),
         },
         Scenario {
+            name: "full-disk",
+            about: "the disk with etcd's data is nearly full",
+            run: |stage| stage.shared(Cluster::create, failures::full_disk),
+        },
+        Scenario {
             name: "year-off",
             about: "all certificates expire while the machines are off, also those of the kubelets",
             run: |stage| stage.shared(Cluster::create, failures::year_off),
