@@ -247,15 +247,16 @@ pub fn changed_address(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
 /// Runs the scenario `full-disk`. etcd moves to a small file system, and back.
 pub fn full_disk(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    // A kubelet that starts beside an API server without etcd needs two minutes to start a pod, so it is only paused.
     let move_data = |remount: &str| {
-        cluster.hosts.run("cp-3", &format!("systemctl stop kubelet; pkill -KILL -x etcd; while pgrep -x etcd; do sleep 0.1; done
-        mv /var/lib/etcd/member /root/moved; {remount} /var/lib/etcd; mv /root/moved /var/lib/etcd/member; systemctl start kubelet"))
+        cluster.hosts.run("cp-3", &format!("pkill -STOP -x kubelet; pkill -KILL -x etcd; while pgrep -x etcd; do sleep 0.1; done
+        mv /var/lib/etcd/member /root/moved; {remount} /var/lib/etcd; mv /root/moved /var/lib/etcd/member; pkill -CONT -x kubelet"))
     };
     move_data("mount -t tmpfs -o size=300m,mode=700 tmpfs")?;
-    stage.wait("the member runs on the small disk", 2 * MINUTE, |stage| {
+    stage.wait("the member runs on the small disk", 3 * MINUTE, |stage| {
         cluster
             .assessment(stage)
-            .is_ok_and(|all| all["healthyVoters"] == 3)
+            .is_ok_and(|all| all["healthyVoters"] == 3 && all["problems"][1].is_null())
     });
     let text = cluster.names(stage, &["disk-full"])?;
     stage.check(
@@ -264,7 +265,7 @@ pub fn full_disk(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     );
     stage.check(
         "the member does not count for the next failure",
-        text.contains("control-plane node: no"),
+        text.contains("control-plane node: no: etcd has disk space"),
     );
     move_data("umount")?;
     healthy(stage, &cluster.file, 3 * MINUTE)
