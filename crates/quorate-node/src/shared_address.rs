@@ -63,7 +63,8 @@ pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
         share: Some(Share {
             intact: intact(paths, &note)?,
             redirects: packets::has_table(TABLE)?,
-            lacks_watchdog: durable::read_text(&paths.unit(WATCHDOG))? != Some(watchdog()),
+            lacks_watchdog: durable::read_text(&paths.unit(WATCHDOG))? != Some(watchdog())
+                || durable::read_text(&paths.at(CHECK))? != Some(check(note.own)),
             active: false,
             holds: interfaces::addresses().contains(&note.address),
             address: note.address,

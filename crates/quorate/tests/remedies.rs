@@ -41,7 +41,7 @@ const FAILURES: [(&str, Option<&str>); 16] = [
 const PLAIN: &str = "masters=3 workers=1 balancers=shared hosts=given";
 
 /// Commands that may be killed, each with its cluster and what happens before it.
-const OPERATIONS: [(&str, &str, &[&str]); 10] = [
+const OPERATIONS: [(&str, &str, &[&str]); 12] = [
     ("apply", PLAIN, &[]),
     ("apply", PLAIN, &["apply", "cluster swap=3:4"]),
     ("replace cp-1", PLAIN, &["apply"]),
@@ -75,11 +75,23 @@ const OPERATIONS: [(&str, &str, &[&str]); 10] = [
         "masters=1 workers=1 balancers=0 hosts=given cni=none",
         &["apply", "unmanaged", "cluster masters=3 balancers=1"],
     ),
+    (
+        "restore @/last-backup",
+        PLAIN,
+        &["apply", "backup", "reinstall cp-3"],
+    ),
+    (
+        "recover",
+        PLAIN,
+        &["apply", "reinstall cp-1", "reinstall cp-3"],
+    ),
 ];
 
 struct Trial {
     lab: Lab,
     start: World,
+    /// The command that was killed.
+    interrupted: &'static str,
     _folder: tempfile::TempDir,
 }
 
@@ -92,6 +104,7 @@ impl Trial {
         }
         Self {
             start: lab.shared.world(),
+            interrupted: "",
             lab,
             _folder: folder,
         }
@@ -149,6 +162,10 @@ impl Trial {
                 .map_or(next.to_owned(), |(_, command)| {
                     command.replace('`', " -f @/demo.yaml")
                 });
+            let next = match next.contains("`quorate recover`") && !self.interrupted.is_empty() {
+                true => format!("quorate {} -f @/demo.yaml", self.interrupted),
+                false => next,
+            };
             if next.starts_with("quorate ") && !next.starts_with("quorate explain ") {
                 let said = self.run(&format!("{next} --yes")).await;
                 // Another problem may be left.
@@ -223,7 +240,7 @@ async fn the_next_step_leads_out_of_every_failure() {
     let mut losses = losses("cp-2");
     // A simulated member stops as soon as it lacks its manifest or a file of the CAs.
     losses.retain(|(event, _)| {
-        !["etcd.yaml", "ca.", "/sa.", "w-1"]
+        !["etcd.yaml", "ca.", "/sa."]
             .iter()
             .any(|word| event.contains(word))
     });
@@ -255,7 +272,10 @@ async fn the_next_step_finishes_a_killed_command() {
     let every = std::env::var("QUORATE_KILL_EVERY").map_or(25, |text| text.parse().unwrap());
     let (mut wrong, mut rng) = (String::new(), Rng::new(1));
     for (command, settings, events) in OPERATIONS {
-        let trial = Trial::new(settings, events).await;
+        let trial = Trial {
+            interrupted: command,
+            ..Trial::new(settings, events).await
+        };
         let known = Directories::below(&trial.lab.directory)
             .cluster(&trial.lab.spec().name)
             .control_plane_nodes();
@@ -284,6 +304,20 @@ async fn the_next_step_finishes_a_killed_command() {
         assert_eq!(trial.lab.shared.violations(), [""; 0]);
     }
     assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn certificates_are_renewed_on_a_host_without_its_marker() {
+    let trial = Trial::new(PLAIN, &["apply"]).await;
+    for host in ["w-1", "cp-1"] {
+        trial
+            .suffer(&[
+                &format!("expire-kubelet {host}"),
+                &format!("delete-file {host} /var/lib/quorate/mark.json"),
+            ])
+            .await;
+        assert_eq!(trial.follow(None).await, Ok(()));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,6 +8,7 @@
 //! | `! cluster masters=3 …` | writes `@/demo.yaml` with these settings, see [`quorate_testkit::cluster_file`] |
 //! | `! want workers: { count: 2 }` | replaces or adds that line of the cluster file |
 //! | `! apply` | builds the cluster without output |
+//! | `! backup` | takes a backup without output: `@/last-backup` |
 //! | `! bundle 1.35.4` | writes one more bundle, `@/1.35.4` |
 //! | `! as bob` | another user runs the next command |
 //! | `! fault kill-before WORDS` | what happens at the first effect of the next command that contains these words. Also `kill-during`, `kill-after`, `drop-reply` and `sleep-before` |
@@ -336,6 +337,15 @@ pub async fn happen(lab: &Lab, event: &str) -> String {
         ("apply", _) => {
             let apply = format!("quorate apply --yes -f @/{}", lab.file);
             let seen = run(lab, &apply, String::new()).await;
+            assert!(seen.starts_with("[exit 0]"), "{seen}");
+        }
+        ("backup", _) => {
+            let seen = run(
+                lab,
+                &format!("quorate backup create -f @/{}", lab.file),
+                String::new(),
+            )
+            .await;
             assert!(seen.starts_with("[exit 0]"), "{seen}");
         }
         ("cluster", words) => lab.set(words),

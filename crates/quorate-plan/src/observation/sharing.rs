@@ -39,7 +39,8 @@ pub struct Share {
     pub peers: BTreeMap<NodeName, IpAddr>,
     /// Whether keepalived's configuration is the one that Quorate wrote for this.
     pub intact: bool,
-    /// No unit runs that restores the redirection after a firewall reload. Earlier releases installed none.
+    /// No unit runs that restores the redirection after a firewall reload, or keepalived would not notice a changed address. Earlier releases
+    /// installed neither.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_watchdog: bool,
     /// Whether keepalived runs.

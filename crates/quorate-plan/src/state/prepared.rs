@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
-    NodeName, Observation, next_boot,
+    NodeName, Observation, Spec, next_boot,
     observation::{FileKind, HostMark},
 };
 
@@ -19,6 +19,31 @@ pub struct Prepared {
     pub sysctls: BTreeMap<String, String>,
     /// Managed lines of `/etc/hosts`. Empty if users manage name resolution themselves.
     pub hosts_file: BTreeMap<String, IpAddr>,
+}
+
+impl Prepared {
+    /// Without kernel settings: those of the host stay.
+    pub(crate) fn marked(spec: &Spec, node: &NodeName) -> Self {
+        Self {
+            mark: HostMark {
+                cluster: spec.name.clone(),
+                node: node.clone(),
+                disposable: spec.local(),
+            },
+            sysctls: BTreeMap::new(),
+            hosts_file: Self::hosts_file(spec),
+        }
+    }
+
+    /// The managed lines of `/etc/hosts` on all hosts of a cluster.
+    pub(crate) fn hosts_file(spec: &Spec) -> BTreeMap<String, IpAddr> {
+        match (spec.hosts_file, spec.endpoint_address()) {
+            (true, Some(address)) if spec.endpoint.host.parse::<IpAddr>().is_err() => {
+                [(spec.endpoint.host.clone(), address)].into()
+            }
+            _ => BTreeMap::new(),
+        }
+    }
 }
 
 impl EndState for Prepared {

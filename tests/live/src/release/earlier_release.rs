@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     create::bring_up::{healthy, nothing_to_do},
-    harness::stage::Stage,
+    harness::{bare::Bare, stage::Stage},
 };
 
 const NAME: &str = "live-earlier";
@@ -16,12 +16,39 @@ const NAME: &str = "live-earlier";
 /// The binary of the earlier release. `cargo xtask test` builds it.
 const EARLIER: &str = "QUORATE_EARLIER_BINARY";
 
-/// Runs the test.
+/// With a load balancer host.
 pub fn run(stage: &mut Stage) -> Result<()> {
+    let file = take_over(stage, "on: hosts, count: 1")?;
+    add_worker(stage, &file)
+}
+
+/// With a shared address.
+pub fn shared(stage: &mut Stage) -> Result<()> {
+    take_over(stage, "on: masters")?;
+    let hosts = Bare::open(NAME)?;
+    for node in ["cp-1", "cp-2", "cp-3"] {
+        let updated = format!(
+            "systemctl is-active quorate-shared-address-watchdog && grep /{}/ /etc/quorate/balancer-serves",
+            hosts.address(node)?
+        );
+        stage.check(
+            &format!("{node} has the watchdog, and checks its own address"),
+            hosts.holds(node, &updated),
+        );
+    }
+    Ok(())
+}
+
+/// The earlier release creates a cluster with this load balancer, and this one applies its file once. Returns the file.
+fn take_over(stage: &mut Stage, balancer: &str) -> Result<String> {
     let earlier = std::env::var_os(EARLIER)
         .with_context(|| format!("{EARLIER} is not set: `cargo xtask test` sets it"))?;
     let current = mem::replace(&mut stage.quorate, earlier.into());
     let file = stage.local_cluster(NAME, "172.31.83.0/24", 3, 1)?;
+    fs::write(
+        &file,
+        fs::read_to_string(&file)?.replace("on: hosts, count: 1", balancer),
+    )?;
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     stage.quorate = current;
 
@@ -45,14 +72,17 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     healthy(stage, &file, Duration::from_secs(60))?;
     nothing_to_do(stage, &file)?;
+    Ok(file)
+}
 
-    let text = fs::read_to_string(&file)?;
+fn add_worker(stage: &mut Stage, file: &str) -> Result<()> {
+    let text = fs::read_to_string(file)?;
     let larger = text.replace("workers: { count: 1 }", "workers: { count: 2 }");
     stage.check("the file names one more worker", larger != text);
-    fs::write(&file, larger)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    healthy(stage, &file, Duration::from_secs(60))?;
-    nothing_to_do(stage, &file)
+    fs::write(file, larger)?;
+    stage.succeed(&["apply", "--yes", "-f", file])?;
+    healthy(stage, file, Duration::from_secs(60))?;
+    nothing_to_do(stage, file)
 }
 
 /// Checks that the plan adds and removes no etcd member. A new release may only update what it installs on hosts.

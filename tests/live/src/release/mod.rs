@@ -56,6 +56,17 @@ pub const CHAINS: &[Chain] = &[
         }],
     },
     Chain {
+        name: "earlier-shared-address",
+        tier: Tier::Release,
+        kubernetes: DEFAULT,
+        needs: &[Need::LastRelease],
+        scenarios: &[Scenario {
+            name: "earlier-shared-address",
+            about: "one `apply` updates the shared address of a cluster that the last release created",
+            run: earlier_release::shared,
+        }],
+    },
+    Chain {
         name: "readme",
         tier: Tier::Release,
         kubernetes: DEFAULT,

@@ -9,7 +9,6 @@ use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
     kubeadm::RuntimeSettings,
-    observation::HostMark,
     planner::{draft::Draft, old_address_rule, preflight, situation},
     ports,
     spec::Role,
@@ -20,14 +19,7 @@ use crate::{
 impl Convergence<'_> {
     /// Prepares all hosts before the first one is changed for the cluster, so that host 3 has its images before host 2 joins.
     pub(in crate::planner) fn hosts(&self, draft: &mut Draft) {
-        let hosts_file: BTreeMap<String, IpAddr> =
-            match (self.spec.hosts_file, self.spec.endpoint_address()) {
-                (true, Some(address)) if self.spec.endpoint.host.parse::<IpAddr>().is_err() => {
-                    [(self.spec.endpoint.host.clone(), address)].into()
-                }
-                _ => BTreeMap::new(),
-            };
-        for address in hosts_file.values() {
+        for address in state::Prepared::hosts_file(self.spec).values() {
             if let Some(refusal) = self.line_cuts_off(*address) {
                 draft.refuse(refusal);
             }
@@ -40,15 +32,9 @@ impl Convergence<'_> {
             if !self.meant(node) {
                 continue;
             }
-            let mark = HostMark {
-                cluster: self.spec.name.clone(),
-                node: node.clone(),
-                disposable: self.spec.local(),
-            };
             let prepared = HostState::Prepared(state::Prepared {
-                mark,
                 sysctls: self.sysctls(draft, node, role),
-                hosts_file: hosts_file.clone(),
+                ..state::Prepared::marked(self.spec, node)
             });
             steps.push(self.host(node, prepared, Reason::Prerequisite));
             let balancer = |port| {
