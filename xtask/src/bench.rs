@@ -23,8 +23,8 @@ pub struct Options {
     /// Repetitions of each measurement. Default: 5, and 3 for `snapshot`.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
     rounds: Option<u16>,
-    /// For `snapshot`: the data that is added to etcd, in MiB. etcd's quota is 2,048 MiB.
-    #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=1600))]
+    /// For `snapshot`: the data that is added to etcd, in MiB.
+    #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u16).range(1..=7000))]
     mib: u16,
     /// For `snapshot`: repetitions of the recovery, the restores and the defragmentations, which take minutes.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=50))]

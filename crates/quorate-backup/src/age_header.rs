@@ -3,8 +3,8 @@
 
 use std::io::{self, Read};
 
-/// Maximum length of a header, in bytes. Each recipient needs 200.
-const BYTES_MAX: u64 = 8 << 10;
+/// Maximum length of a header, in bytes. Each recipient needs 200, or 720 with an RSA key.
+const BYTES_MAX: u64 = 32 << 10;
 
 /// Returns the same stream if it starts with an age header.
 pub fn checked(mut sealed: impl Read) -> io::Result<impl Read> {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use object_store::{
     MultipartUpload, ObjectStore as _, ObjectStoreExt as _, aws::AmazonS3, path::Path as Key,
 };
@@ -64,12 +64,22 @@ fn unusable(path: &Path) -> impl Fn(io::Error) -> BucketError + '_ {
     |error| BucketError::File(path.to_owned(), error)
 }
 
-/// The archives of one cluster below a prefix. All other objects there are ignored.
+/// What a bucket has.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// The archives, newest first.
+    pub records: Vec<Record>,
+    /// Records that the storage did not return, for example because they are in cold storage: each name with the reason, escaped.
+    pub unreadable: Vec<String>,
+}
+
+/// The archives below a prefix. All other objects there are ignored.
 #[derive(Debug)]
 pub struct Bucket {
     objects: AmazonS3,
     prefix: Key,
-    cluster: ClusterName,
+    /// `None`: those of all clusters.
+    cluster: Option<ClusterName>,
 }
 
 impl Bucket {
@@ -77,7 +87,7 @@ impl Bucket {
     ///
     /// # Errors
     /// [`BucketError::Aws`].
-    pub async fn open(url: &S3Url, cluster: &ClusterName) -> Result<Self, BucketError> {
+    pub async fn open(url: &S3Url, cluster: Option<&ClusterName>) -> Result<Self, BucketError> {
         let options = Options {
             retries: Retries {
                 attempt_max: PART_WITHIN,
@@ -94,7 +104,7 @@ impl Bucket {
     /// [`BucketError::Aws`].
     pub async fn open_with(
         url: &S3Url,
-        cluster: &ClusterName,
+        cluster: Option<&ClusterName>,
         options: Options,
     ) -> Result<Self, BucketError> {
         let place = BucketPlace {
@@ -106,7 +116,7 @@ impl Bucket {
         Ok(Self {
             objects: objects.map_err(|error| BucketError::Aws(error.into()))?,
             prefix: url.prefix.as_str().into(),
-            cluster: cluster.clone(),
+            cluster: cluster.cloned(),
         })
     }
 
@@ -138,35 +148,57 @@ impl Bucket {
         Ok(())
     }
 
-    /// The archives, newest first.
+    /// Reads all records.
     ///
     /// # Errors
     /// If the storage fails.
-    pub async fn list(&self) -> Result<Vec<Record>, BucketError> {
+    pub async fn list(&self) -> Result<Listing, BucketError> {
         let found = self.objects.list_with_delimiter(Some(&self.prefix)).await?;
         let sizes: BTreeMap<Key, u64> = (found.objects.into_iter())
             .map(|object| (object.location, object.size))
             .collect();
-        let start = format!("{}-", self.cluster);
+        let start = self
+            .cluster
+            .as_ref()
+            .map_or_else(String::new, |name| format!("{name}-"));
         let may_be_record = |(key, bytes): &(&Key, &u64)| {
             let name = key.filename().unwrap_or_default();
             name.starts_with(&start) && name.ends_with(RECORD) && **bytes <= RECORD_BYTES_MAX
         };
         let sizes = &sizes;
         let read = stream::iter(sizes.iter().filter(may_be_record)).map(|(key, _)| async move {
-            let json = self.objects.get(key).await?.bytes().await?;
+            let json = async { self.objects.get(key).await?.bytes().await }.await;
+            let json = json.map_err(|error| {
+                format!(
+                    "{}: {}",
+                    escape::line(key.as_ref()),
+                    BucketError::from(error)
+                )
+            })?;
             let is_own = |record: &Record| {
-                record.summary.is_plausible() && record.summary.cluster == self.cluster && {
-                    let [archive, own] = self.keys(record);
-                    own == *key && sizes.get(&archive) == Some(&record.bytes)
-                }
+                record.summary.is_plausible()
+                    && self
+                        .cluster
+                        .as_ref()
+                        .is_none_or(|name| *name == record.summary.cluster)
+                    && {
+                        let [archive, own] = self.keys(record);
+                        own == *key && sizes.get(&archive) == Some(&record.bytes)
+                    }
             };
-            Ok::<_, BucketError>(serde_json::from_slice(&json).ok().filter(is_own))
+            Ok::<_, String>(serde_json::from_slice(&json).ok().filter(is_own))
         });
-        let records: Vec<_> = read.buffered(RECORDS_AT_ONCE).try_collect().await?;
-        let mut records: Vec<Record> = records.into_iter().flatten().collect();
-        records.sort_by_key(|record| Reverse((record.summary.created_s, record.summary.revision)));
-        Ok(records)
+        let mut listing = Listing::default();
+        for one in read.buffered(RECORDS_AT_ONCE).collect::<Vec<_>>().await {
+            match one {
+                Ok(record) => listing.records.extend(record),
+                Err(why) => listing.unreadable.push(why),
+            }
+        }
+        listing
+            .records
+            .sort_by_key(|record| Reverse((record.summary.created_s, record.summary.revision)));
+        Ok(listing)
     }
 
     /// Downloads an archive into a store.
@@ -213,12 +245,18 @@ impl Bucket {
         Ok(hashed.sum() == (record.bytes, record.sha256.clone()))
     }
 
-    /// The archives that are older than the newest `keep` intact ones. It reads those, unless nothing could be deleted anyway.
+    /// Like [`Store::expired`], among the listed `records`. It reads those that it keeps, unless nothing could be deleted anyway.
     ///
     /// # Errors
     /// If the storage fails.
-    pub async fn expired(&self, keep: NonZeroU16) -> Result<Vec<Record>, BucketError> {
-        let mut records = self.list().await?.into_iter();
+    pub async fn expired(
+        &self,
+        mut records: Vec<Record>,
+        keep: NonZeroU16,
+        now_s: u64,
+    ) -> Result<Vec<Record>, BucketError> {
+        records.retain(|record| !record.summary.is_from_the_future(now_s));
+        let mut records = records.into_iter();
         let mut wanted = usize::from(keep.get());
         while wanted > 0 {
             if records.len() <= wanted {

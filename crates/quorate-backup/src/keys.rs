@@ -5,8 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use age::{secrecy::ExposeSecret as _, stream::StreamWriter, x25519};
+use age::{
+    armor::ArmoredReader,
+    scrypt,
+    secrecy::{ExposeSecret as _, SecretString},
+    ssh,
+    stream::StreamWriter,
+    x25519,
+};
 use quorate_base::escape;
+use quorate_plan::schedule::BackupSchedule;
 use zeroize::Zeroizing;
 
 use crate::age_header;
@@ -16,12 +24,15 @@ use crate::age_header;
 pub enum KeyError {
     /// The recipient is invalid.
     #[error(
-        "`{0}` is not an X25519 recipient of age: expected `age1…`, as `age-keygen -y` prints it. Post-quantum keys (`age-keygen -pq`) are not supported"
+        "`{0}` is not a recipient of age: expected `age1…`, as `age-keygen -y` prints it, `ssh-ed25519 …`, or `ssh-rsa …` with 2048 to 4096 bits. Post-quantum keys (`age-keygen -pq`) are not supported"
     )]
     Recipient(String),
     /// The file contains no identity.
-    #[error("`{}` holds no age identity: expected a line `AGE-SECRET-KEY-1…`", .0.display())]
+    #[error("`{}` holds no age identity: expected a line `AGE-SECRET-KEY-1…`, or a private Ed25519 or RSA key of OpenSSH", .0.display())]
     Identity(PathBuf),
+    /// The passphrase does not unlock the file.
+    #[error("the passphrase of `{}` is wrong, or the file is damaged", .0.display())]
+    Passphrase(PathBuf),
     /// The backup could not be encrypted.
     #[error("cannot encrypt")]
     Encrypt(#[source] age::EncryptError),
@@ -33,7 +44,90 @@ pub enum KeyError {
 }
 
 /// The private keys of an identity file.
-pub struct Identities(Vec<x25519::Identity>);
+pub struct Identities(Vec<(Box<dyn age::Identity + Send + Sync>, String)>);
+
+/// An identity file, which may need a passphrase.
+pub enum IdentityFile {
+    /// It needs none.
+    Plain(Identities),
+    /// An SSH key with a passphrase, and its recipient.
+    Ssh(ssh::EncryptedKey, String),
+    /// A file that `age --passphrase` has encrypted.
+    Encrypted(Vec<u8>),
+}
+
+impl IdentityFile {
+    /// Reads the content of a file, in any encoding that editors write.
+    ///
+    /// # Errors
+    /// [`KeyError::Identity`] if it contains no identity.
+    pub fn parse(file: &Path, bytes: &[u8]) -> Result<Self, KeyError> {
+        if bytes.starts_with(b"age-encryption.org/") {
+            return Ok(Self::Encrypted(bytes.to_vec()));
+        }
+        let invalid = || KeyError::Identity(file.to_owned());
+        let (text, _) = quorate_plan::text::decode(bytes).map_err(|_| invalid())?;
+        let lines = text.trim().lines().flat_map(|line| [line.trim(), "\n"]);
+        let text = Zeroizing::new(lines.collect::<String>());
+        if text.starts_with("-----BEGIN AGE ENCRYPTED FILE-----") {
+            return Ok(Self::Encrypted(text.as_bytes().to_vec()));
+        }
+        let Ok(key) = ssh::Identity::from_buffer(text.as_bytes(), None) else {
+            return Identities::parse(file, &text).map(Self::Plain);
+        };
+        let recipient = ssh::Recipient::try_from(key.clone())
+            .map_err(|_| invalid())?
+            .to_string();
+        Ok(match key {
+            ssh::Identity::Encrypted(key) => Self::Ssh(key, recipient),
+            key => Self::Plain(Identities(vec![(Box::new(key), recipient)])),
+        })
+    }
+
+    /// Its recipients. `None`: only the passphrase shows them.
+    pub fn recipients(&self) -> Option<Vec<String>> {
+        match self {
+            Self::Plain(identities) => Some(identities.recipients()),
+            Self::Ssh(_, recipient) => Some(vec![recipient.clone()]),
+            Self::Encrypted(_) => None,
+        }
+    }
+
+    /// Its keys.
+    ///
+    /// # Errors
+    /// If the passphrase is wrong, or the file has no identity inside.
+    pub fn unlock(self, file: &Path, passphrase: &str) -> Result<Identities, KeyError> {
+        /// age's own limit. The library's depends on the speed of this machine, and so may refuse a file from a faster one.
+        const WORK_FACTOR_MAX: u8 = 22;
+        let (passphrase, wrong) = (SecretString::from(passphrase), || {
+            KeyError::Passphrase(file.to_owned())
+        });
+        match self {
+            Self::Plain(identities) => Ok(identities),
+            Self::Ssh(key, recipient) => {
+                let key = key.decrypt(passphrase).map_err(|_| wrong())?;
+                Ok(Identities(vec![(
+                    Box::new(ssh::Identity::from(key)),
+                    recipient,
+                )]))
+            }
+            Self::Encrypted(bytes) => {
+                let mut key = scrypt::Identity::new(passphrase);
+                key.set_max_work_factor(WORK_FACTOR_MAX);
+                let mut text = Zeroizing::new(String::with_capacity(bytes.len()));
+                age::Decryptor::new(ArmoredReader::new(&bytes[..]))
+                    .and_then(|encrypted| {
+                        Ok(encrypted
+                            .decrypt(std::iter::once(&key as _))?
+                            .read_to_string(&mut text)?)
+                    })
+                    .map_err(|_| wrong())?;
+                Identities::parse(file, &text)
+            }
+        }
+    }
+}
 
 impl Identities {
     /// Generates an identity. Returns the text of its file, and its recipient.
@@ -45,14 +139,21 @@ impl Identities {
         (Zeroizing::new(text), recipient)
     }
 
-    /// Reads the text of an identity file.
+    /// Reads the text that `age-keygen` writes.
     ///
     /// # Errors
     /// [`KeyError::Identity`] if it contains none.
     pub fn parse(file: &Path, text: &str) -> Result<Self, KeyError> {
         let found: Vec<_> = text
             .lines()
-            .filter_map(|line| line.trim().parse().ok())
+            .filter_map(|line| {
+                let key: x25519::Identity = line.trim().parse().ok()?;
+                let recipient = key.to_public().to_string();
+                Some((
+                    Box::new(key) as Box<dyn age::Identity + Send + Sync>,
+                    recipient,
+                ))
+            })
             .collect();
         match found.is_empty() {
             true => Err(KeyError::Identity(file.to_owned())),
@@ -64,7 +165,7 @@ impl Identities {
     pub fn recipients(&self) -> Vec<String> {
         self.0
             .iter()
-            .map(|one| one.to_public().to_string())
+            .map(|(_, recipient)| recipient.clone())
             .collect()
     }
 
@@ -79,24 +180,37 @@ impl Identities {
                 _ => error.into(),
             })
             .and_then(age::Decryptor::new)
-            .and_then(|file| file.decrypt(self.0.iter().map(|one| one as &dyn age::Identity)))
+            .and_then(|file| {
+                file.decrypt(self.0.iter().map(|(key, _)| &**key as &dyn age::Identity))
+            })
             .map_err(KeyError::Decrypt)
     }
 }
 
-/// Parses a recipient.
+/// Checks a recipient, and returns it in the form that records have.
 ///
 /// # Errors
 /// [`KeyError::Recipient`].
-pub fn recipient(text: &str) -> Result<x25519::Recipient, KeyError> {
-    text.parse().map_err(|_| {
-        KeyError::Recipient(
-            match text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
-                true => "AGE-SECRET-KEY-…".to_owned(),
-                false => escape::line(text),
-            },
-        )
-    })
+pub fn recipient(text: &str) -> Result<String, KeyError> {
+    parse_recipient(text).map(|(_, text)| text)
+}
+
+fn parse_recipient(text: &str) -> Result<(Box<dyn age::Recipient>, String), KeyError> {
+    if let Ok(key) = text.trim().parse::<x25519::Recipient>() {
+        return Ok((Box::new(key.clone()), key.to_string()));
+    }
+    if let Some(Ok(key)) =
+        BackupSchedule::recipient(text).map(|text| text.parse::<ssh::Recipient>())
+    {
+        return Ok((Box::new(key.clone()), key.to_string()));
+    }
+    let secret = ["AGE-SECRET-KEY-", "PRIVATE KEY"]
+        .into_iter()
+        .find(|word| text.to_ascii_uppercase().contains(word));
+    Err(KeyError::Recipient(secret.map_or_else(
+        || escape::line(text),
+        |word| format!("{word}…"),
+    )))
 }
 
 /// Encrypts everything that is written to the result, which has to be finished.
@@ -106,9 +220,9 @@ pub fn recipient(text: &str) -> Result<x25519::Recipient, KeyError> {
 pub fn encrypt<W: Write>(recipients: &[String], out: W) -> Result<StreamWriter<W>, KeyError> {
     let to: Vec<_> = recipients
         .iter()
-        .map(|text| recipient(text))
+        .map(|text| parse_recipient(text))
         .collect::<Result<_, _>>()?;
-    age::Encryptor::with_recipients(to.iter().map(|one| one as &dyn age::Recipient))
+    age::Encryptor::with_recipients(to.iter().map(|(key, _)| &**key))
         .and_then(|encryptor| Ok(encryptor.wrap_output(out)?))
         .map_err(KeyError::Encrypt)
 }

@@ -130,13 +130,18 @@ impl Store {
         }
     }
 
-    /// The archives that are older than the newest `keep` intact ones. A damaged archive never displaces an intact one.
+    /// The archives that are older than the newest `keep` intact ones. A damaged archive never displaces an intact one. One with a date after `now_s` neither
+    /// counts nor expires.
     ///
     /// # Errors
     /// If a file cannot be read.
-    pub fn expired(&self, keep: NonZeroU16) -> io::Result<Vec<Record>> {
+    pub fn expired(&self, keep: NonZeroU16, now_s: u64) -> io::Result<Vec<Record>> {
         let (mut intact, mut expired) = (0, Vec::new());
-        for record in self.list()? {
+        for record in self
+            .list()?
+            .into_iter()
+            .filter(|one| !one.summary.is_from_the_future(now_s))
+        {
             if intact == keep.get() {
                 expired.push(record);
             } else if record.matches(&self.path(&record.summary))? {

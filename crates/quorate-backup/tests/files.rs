@@ -236,10 +236,13 @@ fn retention_counts_intact_archives_of_one_cluster() {
     }
     let [oldest, intact, damaged] = [1, 2, 3].map(|hour| add("demo", hour));
     fs::write(store.path(&damaged.summary), "arch1ve").unwrap();
-    let expired = store.expired(NonZeroU16::MIN).unwrap();
+    let future = add("demo", 9000);
+    let expired = store
+        .expired(NonZeroU16::MIN, damaged.summary.created_s)
+        .unwrap();
     assert_eq!(expired, [oldest]);
     store.delete(&expired[0]).unwrap();
-    assert_eq!(store.list().unwrap(), [damaged, intact]);
+    assert_eq!(store.list().unwrap(), [future, damaged, intact]);
     assert!(store.path(&other.summary).exists());
     assert_eq!(store.conversions().unwrap(), [conversion]);
 }

@@ -2,3 +2,4 @@
 
 mod bucket;
 mod files;
+mod keys;

@@ -96,6 +96,9 @@ pub const ETCD_UPGRADES_FROM: [[u32; 3]; 2] = [[3, 5, 32], [3, 6, 11]];
 /// for the next Kubernetes version.
 pub const OFFICIAL_ETCD: (&str, &str) = ("3.6.8-0", "3.6.11-0");
 
+/// The official image of etcd with the first tag has no `etcdutl`. That with the second tag has one for the same data.
+pub const ETCDUTL_FROM: (&str, &str) = ("3.6.4-0", "3.6.5-0");
+
 /// A range of versions with a bug that affects the addition of a member.
 ///
 /// `why` recommends the version that etcd's own guide requires before an upgrade to 3.6: earlier patch releases forget promotions, or bring removed

@@ -153,6 +153,11 @@ fn said(answer: &Option<String>) -> String {
 }
 
 impl EtcdError {
+    /// Whether the revision of the call is no longer in the history.
+    pub fn is_compacted(&self) -> bool {
+        self.to_string().contains("revision has been compacted")
+    }
+
     /// Whether a write that failed with this error may still have taken effect.
     ///
     /// `false` is certain. `true` means that the caller has to read the current state before it decides. Unknown errors also return `true`.

@@ -124,6 +124,26 @@ impl Client {
         })
     }
 
+    /// Lists the keys that start with `prefix`, without their values.
+    ///
+    /// # Errors
+    /// See [`EtcdError`].
+    pub async fn keys(&self, prefix: &[u8], within: Duration) -> Result<Vec<Vec<u8>>, EtcdError> {
+        let request = wire::RangeRequest {
+            key: prefix_start(prefix),
+            range_end: prefix_end(prefix),
+            keys_only: true,
+            ..Default::default()
+        };
+        Ok(self
+            .range(request, within)
+            .await?
+            .kvs
+            .into_iter()
+            .map(|entry| entry.key)
+            .collect())
+    }
+
     /// Counts the keys that this member had at a revision. Works without a quorum.
     ///
     /// # Errors
@@ -135,6 +155,7 @@ impl Client {
             limit: 1,
             revision,
             serializable: true,
+            keys_only: true,
         };
         let answer = self.range(request, within).await?;
         Ok(u64::try_from(answer.count).unwrap_or_default())

@@ -24,5 +24,5 @@ pub use hello::{Hello, answers};
 pub use id::{ClusterId, IdParseError, MemberId};
 pub use kv::{Entries, KeyValue};
 pub use lease::LeaseId;
-pub use maintenance::{Alarm, AlarmKind, HashKv, Status};
+pub use maintenance::{Alarm, AlarmKind, Status};
 pub use snapshot::{Snapshot, SnapshotSum};

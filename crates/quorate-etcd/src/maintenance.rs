@@ -82,20 +82,6 @@ pub struct Alarm {
     pub kind: AlarmKind,
 }
 
-/// A hash of the key-value store up to a revision. If two members return different hashes for the same `hash_revision` and `compact_revision`, their
-/// data differs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HashKv {
-    /// The hash.
-    pub hash: u32,
-    /// The revision up to which the store was hashed. 0 before 3.6.
-    pub hash_revision: i64,
-    /// The compaction revision, from which on history is kept. Only hashes with the same value are comparable. -1 if the store was never compacted.
-    pub compact_revision: i64,
-    /// The store's revision at the time of the call.
-    pub revision: i64,
-}
-
 fn bytes(n: i64) -> u64 {
     u64::try_from(n).unwrap_or_default()
 }
@@ -190,26 +176,6 @@ impl Client {
         Ok(alarms)
     }
 
-    /// Hashes this member's store up to `revision`. 0 means the latest revision.
-    ///
-    /// # Errors
-    /// See [`EtcdError`].
-    pub async fn hash_kv(&self, revision: i64, within: Duration) -> Result<HashKv, EtcdError> {
-        let answer: wire::HashKvResponse = self
-            .unary(
-                "/etcdserverpb.Maintenance/HashKV",
-                wire::HashKvRequest { revision },
-                within,
-            )
-            .await?;
-        Ok(HashKv {
-            hash: answer.hash,
-            hash_revision: answer.hash_revision,
-            compact_revision: answer.compact_revision,
-            revision: answer.header.map_or(0, |h| h.revision),
-        })
-    }
-
     /// Discards the history before a revision on all members, and waits until this one has freed its space. History that is gone already is no error.
     ///
     /// # Errors
@@ -223,7 +189,7 @@ impl Client {
             .unary("/etcdserverpb.KV/Compact", request, within)
             .await;
         match result {
-            Err(error) if error.to_string().contains("revision has been compacted") => Ok(()),
+            Err(error) if error.is_compacted() => Ok(()),
             other => other.map(drop),
         }
     }

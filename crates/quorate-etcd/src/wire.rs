@@ -42,6 +42,8 @@ pub(crate) struct RangeRequest {
     pub revision: i64,
     #[prost(bool, tag = "7")]
     pub serializable: bool,
+    #[prost(bool, tag = "8")]
+    pub keys_only: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -264,24 +266,6 @@ pub(crate) struct AlarmResponse {
     pub header: Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub alarms: Vec<AlarmMember>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct HashKvRequest {
-    #[prost(int64, tag = "1")]
-    pub revision: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct HashKvResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-    #[prost(uint32, tag = "2")]
-    pub hash: u32,
-    #[prost(int64, tag = "3")]
-    pub compact_revision: i64,
-    #[prost(int64, tag = "4")]
-    pub hash_revision: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -519,6 +519,8 @@ pub(crate) fn is_final(refusal: &Refusal) -> bool {
             | RefusalCode::KnownBadVersion
             | RefusalCode::BundleVersion
             | RefusalCode::BackupMismatch
+            | RefusalCode::EncryptionDiffers
+            | RefusalCode::ExternalCa
             | RefusalCode::RestoreUnfinished
             | RefusalCode::RestoreDataLost
     )

@@ -16,9 +16,12 @@ use crate::{
 ///
 /// # Errors
 /// If containerd does not respond.
-pub(crate) async fn of(tools: &Tools, component: &str) -> Result<BTreeSet<String>, CommandError> {
-    let filter = format!("labels.\"io.kubernetes.container.name\"=={component}");
-    let named = list(tools, &["containers", "list", "-q", &filter]).await?;
+pub(crate) async fn of(
+    tools: &Tools,
+    component: &str,
+    node: &quorate_plan::NodeName,
+) -> Result<BTreeSet<String>, CommandError> {
+    let named = created(tools, component, node).await?;
     let running = running(tools).await?;
     Ok(named.intersection(&running).cloned().collect())
 }
@@ -57,7 +60,7 @@ pub(crate) async fn created(
     node: &quorate_plan::NodeName,
 ) -> Result<BTreeSet<String>, CommandError> {
     let filter = format!(
-        "labels.\"io.kubernetes.pod.name\"==\"{component}-{node}\",labels.\"io.kubernetes.container.name\"==\"{component}\""
+        "labels.\"io.kubernetes.pod.namespace\"==kube-system,labels.\"io.kubernetes.pod.name\"==\"{component}-{node}\",labels.\"io.kubernetes.container.name\"==\"{component}\""
     );
     list(tools, &["containers", "list", "-q", &filter]).await
 }

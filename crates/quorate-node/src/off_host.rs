@@ -81,12 +81,19 @@ pub async fn send_backup(
             "run `quorate convert` first",
         ));
     };
-    let taken = Taken::new(paths, &mark.cluster, &mark.node, Origin::Member, &|_| {});
+    let taken = Taken::new(
+        paths,
+        &mark.cluster,
+        &mark.node,
+        Origin::Member,
+        recipients,
+        &|_| {},
+    );
     // It holds the lock for backups, so the offer of an earlier transfer cannot replace that of this one.
     let mut taken = Box::pin(taken).await?;
     taken.files.extend(originals(paths)?);
     durable::remove(&kept(paths, OFFER))?;
-    let offer = taken.write(recipients, Parts::new(out))?.end();
+    let offer = taken.write(Parts::new(out))?.end();
     let offer = offer.map_err(FileError::new(
         "send the archive from",
         &paths.state(CONVERSION_BACKUP),

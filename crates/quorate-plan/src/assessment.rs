@@ -9,6 +9,7 @@ mod catalogue;
 mod certificates;
 mod cluster;
 mod components;
+mod encryption;
 mod endpoint_name;
 mod etcd;
 mod hosts;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Intent, NodeName, Observation,
     quorum::Quorum,
+    restore::{RestorePhase, RestoreRecord},
     seen::{Missing, Why},
     spec::BalancerSpec,
 };
@@ -114,8 +116,10 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
             Err(missing) => judge.unknown.push(missing),
         }
         judge.problems.extend(backups::problems(intent, seen));
+        judge.problems.extend(encryption::problems(intent, seen));
     }
     judge.finish_first();
+    judge.unfinished_restore();
     let expiries = certificates::first_of_each_node(intent, seen);
     judge
         .problems
@@ -246,6 +250,24 @@ impl Judge<'_> {
             } else {
                 continue;
             };
+        }
+    }
+
+    /// Until a restore has ended, its command comes before all others. A restore whose work other commands have done is no problem.
+    fn unfinished_restore(&mut self) {
+        let is_running = |(_, record): (_, &RestoreRecord)| {
+            let restore = &record.restore;
+            record.phase != RestorePhase::Finished && self.seen.has_lock_of(restore)
+                || record.phase == RestorePhase::Joining
+                    && matches!(Quorum::of(self.seen), Ok(Some(quorum)) if quorum.voter_count() < 3)
+        };
+        if self.seen.restores().any(is_running) {
+            for problem in self.problems.iter_mut().filter(|problem| {
+                matches!(problem.next, Next::Command(_))
+                    && problem.code != ProblemKind::CertificateExpired
+            }) {
+                problem.next = ProblemKind::RestoreUnfinished.next();
+            }
         }
     }
 

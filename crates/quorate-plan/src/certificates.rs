@@ -53,6 +53,14 @@ pub const RENEWABLE: [(&str, Ca); 11] = [
     ("pki/front-proxy-client.crt", FRONT_PROXY),
 ];
 
+/// The kubelet's kubeconfig, below `/etc/kubernetes`.
+pub const KUBELET: &str = "kubelet.conf";
+
+/// The files whose certificates an external CA may have to sign. A new host of a restore also needs the kubelet's first one.
+pub fn signable() -> impl Iterator<Item = (&'static str, Ca)> {
+    RENEWABLE.into_iter().chain([(KUBELET, KUBERNETES)])
+}
+
 /// The place of a node's request or signed certificate in a folder, without the extension, such as `etcd/cp-1_etcd-peer`.
 pub fn stem(node: &crate::NodeName, file: &str, ca: Ca) -> String {
     let name = file.trim_start_matches("pki/").trim_end_matches(".crt");

@@ -165,6 +165,11 @@ pub(crate) fn compare_with_backup(
     let own = Settings::of(node, facts, &manifests)?;
     let saved = Settings::at(&backup.summary.node, &backup.addresses, &backup.manifests);
     let mut found = differences(&own, &[saved]);
+    // The keys in this file are compared instead, because it may have more than the backup's.
+    let encryption = manifests
+        .values()
+        .find_map(|manifest| manifest.encryption.as_ref());
+    found.retain(|one| encryption.is_none_or(|own| one.what != format!("file {}", own.file)));
     // Earlier backups lack the digests of files in kubeadm's folder of certificates. The flag that names one is compared.
     found.retain(|one| {
         !(one.what.starts_with("file ") && one.control_plane_nodes.contains(NOTHING))

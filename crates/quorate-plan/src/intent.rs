@@ -124,6 +124,9 @@ impl Intent {
             // Each host gets its certificates with its step.
             signed.values_mut().for_each(BTreeMap::clear);
         }
+        if let Goal::Restore { backup, .. } = &mut goal {
+            backup.layout = None;
+        }
         Self {
             spec: Spec {
                 name: spec.name.clone(),

@@ -23,6 +23,7 @@ pub mod claim;
 pub mod diagnostic;
 mod digest;
 pub mod dry_run;
+pub mod encryption;
 pub mod event;
 pub mod guard;
 pub mod health;

@@ -378,6 +378,7 @@ impl<'a> Reader<'a> {
             | HostState::BackupsScheduled(_)
             | HostState::RestoreStaged(_)
             | HostState::RestoreFinished(_)
+            | HostState::RestoreWritable(_)
             | HostState::Uncordoned(_)
             | HostState::UpgradeStaged(_)
             | HostState::SpaceAlarmsDisarmed(_)

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::encryption::{self, Encryption};
+
 /// Components for which an operator can set arguments: the path in the ClusterConfiguration, and the name of the static pod.
 pub const COMPONENTS: [(&str, &str); 4] = [
     ("apiServer", "kube-apiserver"),
@@ -38,9 +40,20 @@ pub struct Manifest {
     /// Environment variables that configure its proxy. A user and password in them were not read: see [`crate::secrets`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub proxies: BTreeMap<String, String>,
+    /// The API server's encryption at rest. `None`: it has none, or its file was not read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Box<Encryption>>,
 }
 
 impl Manifest {
+    /// How this API server encrypts objects. `None`: unknown.
+    pub fn encryption_at_rest(&self) -> Option<Encryption> {
+        match self.flag(encryption::FLAG) {
+            None | Some("") => Some(Encryption::default()),
+            Some(_) => self.encryption.as_deref().cloned(),
+        }
+    }
+
     /// The value of `--name=`. If the flag is repeated, the last one counts.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.flags.iter().rev().find_map(|flag| {

@@ -560,6 +560,16 @@ macro_rules! refusal_table {
         cluster: String,
     } => "the backup does not fit this cluster ({what}): it has {backup}, the cluster has {cluster}";
 
+    /// An API server could not read all objects after a restore.
+    EncryptionDiffers = "encryption-differs" {
+        /// Its host.
+        node: NodeName,
+        /// Another host, or the backup.
+        writer: String,
+        /// The objects and their key.
+        what: String,
+    } => "the API server of {node} could not read what {writer} stores: {what}";
+
     /// A control-plane node from before the restore may still run.
     NotProvenOff = "not-proven-off", accepted {
         /// The node.

@@ -16,10 +16,13 @@ pub struct Restore {
     pub revision: u64,
     /// The members of the restored cluster.
     pub members: BTreeSet<Peer>,
-    /// Control-plane nodes from before the restore that are not among the members.
+    /// Control-plane nodes from before the restore that the cluster file no longer has.
     pub former: BTreeSet<NodeName>,
     /// The snapshot is the last state of a cluster without quorum. It is outdated as soon as that quorum returns.
     pub recovers: bool,
+    /// Control-plane nodes that join the members as learners, once the API serves.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub joining: BTreeSet<NodeName>,
 }
 
 /// More writes per second than any etcd accepts.
@@ -63,6 +66,8 @@ pub enum RestorePhase {
     Installed,
     /// The member may have voted in the restored cluster.
     Started,
+    /// The member serves, and the other nodes join it.
+    Joining,
     /// Nothing is left to do.
     Finished,
 }
@@ -74,6 +79,7 @@ impl fmt::Display for RestorePhase {
             Self::Stopped => "stopped",
             Self::Installed => "installed",
             Self::Started => "started",
+            Self::Joining => "joining",
             Self::Finished => "finished",
         })
     }
@@ -94,7 +100,7 @@ pub struct RestoreRecord {
 impl RestoreRecord {
     /// Whether the restore has interrupted the cluster and is not finished.
     pub fn is_unfinished(&self) -> bool {
-        self.blocks_kubelet || self.phase == RestorePhase::Started
+        self.blocks_kubelet || matches!(self.phase, RestorePhase::Started | RestorePhase::Joining)
     }
 }
 

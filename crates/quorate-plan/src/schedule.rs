@@ -41,6 +41,22 @@ impl BackupSchedule {
         24u8.is_multiple_of(hours)
     }
 
+    /// A recipient without surrounding space and without the comment of an SSH key. `None`: the text does not have the form of one.
+    pub fn recipient(text: &str) -> Option<String> {
+        let is_base64 = |word: &str| {
+            word.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
+        };
+        match text.split_whitespace().collect::<Vec<_>>()[..] {
+            _ if text.trim().contains('\n') => None,
+            [key] if key.starts_with("age1") && is_base64(key) => Some(key.to_owned()),
+            [kind @ ("ssh-ed25519" | "ssh-rsa"), key, ..] if is_base64(key) => {
+                Some(format!("{kind} {key}"))
+            }
+            _ => None,
+        }
+    }
+
     /// Fills in missing recipients. Those of the nodes' `current` schedule come before the operator's `own`, so that another operator never replaces
     /// the key by accident. `None`: there are none at all.
     pub fn with_recipients(&self, current: Option<&Self>, own: &[String]) -> Option<Self> {
@@ -81,6 +97,13 @@ impl ScheduledBackups {
         }
     }
 
+    /// The newest backup with a possible date.
+    pub fn newest(&self, now_s: u64) -> Option<&BackupSummary> {
+        self.stored
+            .iter()
+            .find(|one| !one.is_from_the_future(now_s))
+    }
+
     /// Why these backups cannot be relied on, by the host's clock.
     pub fn fault(&self, clock_ms: u64) -> Option<String> {
         // The wait for the turn, and the time of the backup itself.
@@ -88,7 +111,7 @@ impl ScheduledBackups {
         if let Some(failure) = &self.failure {
             return Some(format!("the last backup failed ({failure})"));
         }
-        let Some(newest) = self.stored.first() else {
+        let Some(newest) = self.newest(clock_ms / 1000) else {
             return Some("there is no backup".into());
         };
         let age_hours = (clock_ms / 1000).saturating_sub(newest.created_s) / 3600;
@@ -117,9 +140,24 @@ pub struct BackupSummary {
     pub snapshot_bytes: u64,
     /// The hash at the end of the snapshot, hex.
     pub snapshot_sha256: String,
+    /// The age recipients of the archive. Empty: an earlier release did not record them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recipients: Vec<String>,
+    /// The version in kubeadm's configuration. `None`: an earlier release did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<String>,
+    /// The version of the node's API server, if an unfinished upgrade has made it newer than that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrading_to: Option<String>,
 }
 
 impl BackupSummary {
+    /// Whether its date cannot be right at this time. Such a backup never counts as the newest one, and never expires.
+    pub fn is_from_the_future(&self, now_s: u64) -> bool {
+        const CLOCKS_DIFFER_MAX_S: u64 = 3600;
+        self.created_s > now_s + CLOCKS_DIFFER_MAX_S
+    }
+
     /// Whether its values can be used in file names and dates. It comes from a host or a file.
     pub fn is_plausible(&self) -> bool {
         const YEAR_3000_S: u64 = 32_503_680_000;

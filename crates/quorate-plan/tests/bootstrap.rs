@@ -93,6 +93,7 @@ fn hosts_must_be_empty() {
             flags: Vec::new(),
             mounts: BTreeSet::new(),
             files: [].into(),
+            encryption: None,
             proxies: [].into(),
         };
         facts.manifests = Seen::now([("etcd".to_owned(), manifest)].into());

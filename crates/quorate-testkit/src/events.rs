@@ -44,7 +44,7 @@ use std::{collections::BTreeSet, fmt::Write as _, net::IpAddr, time::Duration};
 
 use quorate_exec::{HostError, Hosts as _, observe};
 use quorate_plan::{
-    Change, Claim, Fence, HostState, Intent, NodeName, Request,
+    Change, Claim, Fence, HostState, Intent, NodeName, Request, encryption,
     observation::{FileFault, HostMark, Node, Stored},
     state,
 };
@@ -380,6 +380,33 @@ fn set(world: &mut World, host: &NodeName, setting: &str) {
         "backup-failure" => {
             let backups = machine.disk.backups.as_mut().expect("a schedule");
             backups.failure = Some(value.to_owned());
+        }
+        "backup-days" => {
+            let backups = machine.disk.backups.as_mut().expect("a schedule");
+            backups.stored[0].created_s += 86_400 * value.parse::<u64>().expect("days");
+        }
+        "selinux" => hardware.enforces_selinux = given.is_some(),
+        // The keys for Secrets, of which the first encrypts: `encryption=new,old`.
+        "encryption" => {
+            let manifest = machine
+                .disk
+                .manifests
+                .get_mut("kube-apiserver")
+                .expect("an API server");
+            let (file, keys) = (
+                "/etc/kubernetes/pki/enc.yaml".to_owned(),
+                value.split(',').map(Into::into).collect(),
+            );
+            let flag = format!("--{}={file}", encryption::FLAG);
+            manifest.flags.retain(|other| *other != flag);
+            manifest.flags.push(flag);
+            manifest.encryption = Some(Box::new(encryption::Encryption {
+                file,
+                rules: vec![encryption::Rule {
+                    resources: vec!["secrets".into()],
+                    keys,
+                }],
+            }));
         }
         "certificates-days" => {
             let days = value.parse::<i64>().expect("a number of days");

@@ -207,7 +207,7 @@ pub struct BackupArgument {
     /// Directory on this machine for the encrypted backup. Default: a directory in the cluster's state on this machine.
     #[arg(long, value_name = "DIR", conflicts_with = "undo")]
     backup: Option<PathBuf>,
-    /// Encrypt the backup for this age recipient, `age1…`. May be repeated. Default: an identity that Quorate creates once on this machine.
+    /// Encrypt the backup for this public key: `age1…`, `ssh-ed25519 …` or `ssh-rsa …`. May be repeated. Default: an identity that Quorate creates once on this machine.
     #[arg(long, value_name = "RECIPIENT", conflicts_with = "undo")]
     backup_recipient: Vec<String>,
 }
@@ -216,10 +216,12 @@ impl BackupArgument {
     /// # Errors
     /// If a recipient is invalid, so that the backup could not be decrypted.
     pub fn place(&self) -> Result<BackupPlace, Failure> {
-        for recipient in &self.backup_recipient {
-            quorate_backup::keys::recipient(recipient)
-                .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-        }
+        let recipients: Result<_, _> = self
+            .backup_recipient
+            .iter()
+            .map(|text| quorate_backup::keys::recipient(text))
+            .collect();
+        let recipients = recipients.map_err(|error| Failure::from_error(Exit::Usage, &error))?;
         let absolute = |folder: &PathBuf| {
             std::path::absolute(folder).map_err(|error| {
                 Failure::doing(
@@ -231,7 +233,7 @@ impl BackupArgument {
         };
         Ok(BackupPlace {
             folder: self.backup.as_ref().map(absolute).transpose()?,
-            recipients: self.backup_recipient.clone(),
+            recipients,
         })
     }
 }

@@ -2,14 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
-use quorate_backup::keys::{self, Identities};
-use quorate_base::file;
+use quorate_backup::keys;
 use quorate_bundle::{Arch, Bundle};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
@@ -20,9 +17,9 @@ use quorate_plan::{
 };
 use quorate_providers::{Backups, Control, NodeBinary, RestoreSource};
 use serde::{Deserialize, Serialize};
-use zeroize::Zeroizing;
 
 use crate::{
+    backup_key::{Key, NewKey},
     console::{Console, Style},
     exit::Exit,
     failure::Failure,
@@ -55,6 +52,8 @@ pub struct ClusterFile {
     pub backup: BackupPlace,
     /// The backup that this command restores. A recovery only has it after it has connected to the hosts.
     pub restore: Arc<OnceLock<RestoreSource>>,
+    /// A key that this command has planned with, because the operator has none. It is saved when a backup is about to use it.
+    pub new_key: Arc<OnceLock<NewKey>>,
 }
 
 /// Where to store off-host backups, and for whom to encrypt them.
@@ -159,6 +158,7 @@ impl ClusterFile {
             directories,
             backup: BackupPlace::default(),
             restore: Default::default(),
+            new_key: Default::default(),
         })
     }
 
@@ -245,7 +245,9 @@ impl ClusterFile {
             folder: self.backup_folder(),
             recipients: Arc::new(move || {
                 if named.is_empty() {
-                    own_identity(&directories)
+                    crate::backup_key::without_a_terminal(&directories).map_err(|failure| {
+                        [vec![failure.message], failure.causes].concat().join(": ")
+                    })
                 } else {
                     Ok(named.clone())
                 }
@@ -319,10 +321,12 @@ impl ClusterFile {
     /// # Errors
     /// If the key cannot be read.
     pub fn own_recipients(&self) -> Result<Vec<String>, Failure> {
-        if !self.schedules_without_recipients() || !self.directories.backup_identity().exists() {
+        if !self.schedules_without_recipients() {
             return Ok(Vec::new());
         }
-        own_identity(&self.directories).map_err(|error| Failure::new(Exit::Unexpected, error))
+        Ok(Key::own(&self.directories)?
+            .recipients()
+            .unwrap_or_default())
     }
 
     fn no_bundle(&self) -> Result<BundleRef, Failure> {
@@ -479,41 +483,6 @@ pub fn own_binary(control: Option<&Control>) -> Result<NodeBinary, Failure> {
     };
     let own = own.map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
     Ok(OWN.get_or_init(|| own).clone())
-}
-
-/// The recipients for this operator's own identity. Creates the identity if there is none.
-pub(crate) fn own_identity(directories: &Directories) -> Result<Vec<String>, String> {
-    let path = directories.backup_identity();
-    let failed = |error: std::io::Error| {
-        format!(
-            "cannot keep the backup's identity, `{}`: {error}",
-            path.display()
-        )
-    };
-    match fs::read_to_string(&path) {
-        Ok(text) => {
-            let text = Zeroizing::new(text);
-            Identities::parse(&path, &text)
-                .map(|own| own.recipients())
-                .map_err(|error| error.to_string())
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let (text, recipient) = Identities::generate();
-            write_new_secret(&path, &text).map_err(failed)?;
-            Ok(vec![recipient])
-        }
-        Err(error) => Err(failed(error)),
-    }
-}
-
-/// Creates a file that only its owner can read. It only gets its name when it is complete and on disk.
-fn write_new_secret(path: &Path, text: &str) -> std::io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)?;
-    file::create(path, text.as_bytes(), 0o600)
 }
 
 /// Resolves a path in a file, which is relative to that file's folder. `~/` is the home folder.

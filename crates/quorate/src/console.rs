@@ -1,10 +1,12 @@
 //! The terminal, which only this module accesses. Data goes to stdout, messages to stderr, and colours are only used on terminals.
 
+use nix::sys::termios::{self, LocalFlags, SetArg, SpecialCharacterIndices};
 use std::{
     fmt,
     io::{self, BufRead, IsTerminal as _, Write},
     sync::{Arc, Mutex, PoisonError},
 };
+use zeroize::Zeroizing;
 
 use crate::{exit::Exit, failure::Failure, interrupts::Interrupts};
 
@@ -306,6 +308,39 @@ impl Console {
             self.say("");
         }
         Ok(typed.trim() == word)
+    }
+
+    /// Asks for a secret, which the terminal does not show.
+    ///
+    /// # Errors
+    /// After Ctrl-C, or if the answer cannot be read.
+    pub fn secret(&mut self, prompt: &str) -> Result<Zeroizing<String>, Failure> {
+        const CTRL_C: u8 = 3;
+        let set = |settings: &termios::Termios| {
+            termios::tcsetattr(std::io::stdin(), SetArg::TCSANOW, settings).map_err(|error| {
+                Failure::doing(Exit::Unexpected, "could not set up the terminal", &error)
+            })
+        };
+        let before = termios::tcgetattr(std::io::stdin()).ok();
+        if let Some(mut hidden) = before.clone() {
+            // Ctrl-C ends the line instead of the process, which would leave the terminal without its echo.
+            hidden
+                .local_flags
+                .remove(LocalFlags::ECHO | LocalFlags::ISIG);
+            hidden.control_chars[SpecialCharacterIndices::VEOL as usize] = CTRL_C;
+            set(&hidden)?;
+        }
+        self.ask(prompt);
+        let (mut typed, mut byte) = (Zeroizing::new(Vec::with_capacity(1024)), [0]);
+        while self.input.read_exact(&mut byte).is_ok() && ![b'\n', CTRL_C].contains(&byte[0]) {
+            typed.push(byte[0]);
+        }
+        before.iter().try_for_each(set)?;
+        self.say("");
+        match byte {
+            [b'\n'] => Ok(Zeroizing::new(String::from_utf8_lossy(&typed).into_owned())),
+            _ => Err(Failure::silent(Exit::Interrupted)),
+        }
     }
 
     /// Prints the reason why a command failed.

@@ -5,6 +5,7 @@
 //! accesses the terminal.
 
 pub mod args;
+pub mod backup_key;
 pub mod cluster;
 pub mod commands;
 pub mod console;

@@ -134,6 +134,7 @@ pub fn cluster_of(file: &Path, intent: &Intent, directories: Directories) -> Clu
     ClusterFile {
         default_backups: false,
         restore: Default::default(),
+        new_key: Default::default(),
         path: file.to_owned(),
         spec: intent.spec.clone(),
         warnings: Vec::new(),

@@ -15,6 +15,7 @@
 //! | `! wake` | the suspended command continues |
 //! | `! forget` | this machine forgets the control-plane nodes of earlier cluster files |
 //! | `! damage FILE`, `! delete FILE` | changes or deletes a file |
+//! | `! show FILE` | prints a file |
 //! | `! sign DIR`, `! copy FILE FILE` | signs the requests in a folder as an external CA would, or copies a file |
 //! | `! nothing was done` | checks that the last command only observed the hosts |
 //! | `! remember`, `! unchanged` | checks that the lasting state of the cluster is the same as before |
@@ -370,6 +371,17 @@ pub async fn happen(lab: &Lab, event: &str) -> String {
             fs::remove_file(state.control_plane_nodes()).unwrap();
         }
         ("delete", file) => fs::remove_file(lab.directory.join(file)).unwrap(),
+        ("show", file) => {
+            return fs::read_to_string(lab.directory.join(file)).map_or(
+                "there is no such file\n".into(),
+                |text| {
+                    redacted(&text)
+                        .lines()
+                        .flat_map(|line| ["  ", line, "\n"])
+                        .collect()
+                },
+            );
+        }
         ("damage", file) => fs::write(lab.directory.join(file), "x").unwrap(),
         ("copy", files) => {
             let (from, to) = files.split_once(' ').unwrap();
@@ -525,13 +537,15 @@ fn short(stdout: &str, stderr: &str) -> String {
     out
 }
 
-/// Replaces the IDs of runs, and the hash of this program.
+/// Replaces the IDs of runs, public keys, and the hash of this program.
 fn redacted(text: &str) -> String {
     let word = |word: &str| {
-        let bare = word.trim_matches([' ', '\n', '`', ':', ',', ')', '(']);
+        let bare = word.trim_matches(['"', ' ', '\n', '`', ':', ',', ')', '(']);
         let is_run = bare.len() == 25 && bare.starts_with("20") && bare.contains("z-");
         if is_run {
             word.replace(bare, "[RUN]")
+        } else if bare.starts_with("age1") && bare.len() >= 62 {
+            word.replace(&bare[..62], "[RECIPIENT]")
         } else {
             word.to_owned()
         }

@@ -35,7 +35,9 @@ impl Lab {
         let (url, cluster) = ("s3://backups/a/b".parse().unwrap(), "demo".parse().unwrap());
         Self {
             server,
-            bucket: Bucket::open_with(&url, &cluster, options).await.unwrap(),
+            bucket: Bucket::open_with(&url, Some(&cluster), options)
+                .await
+                .unwrap(),
             folder: tempfile::tempdir().unwrap(),
         }
     }
@@ -92,7 +94,7 @@ async fn an_upload_survives_temporary_faults_and_reads_nothing() {
     assert!(lab.server.state().methods.iter().all(writes));
 
     assert_eq!(
-        lab.bucket.list().await.unwrap(),
+        lab.bucket.list().await.unwrap().records,
         std::slice::from_ref(&record)
     );
     let store = lab.store();
@@ -161,10 +163,33 @@ async fn retention_keeps_intact_archives_and_everything_foreign() {
     let newest = lab.add("demo", 3).await;
     lab.damage(&newest);
 
-    let keep = |count| lab.bucket.expired(NonZeroU16::new(count).unwrap());
+    let future = lab.add("demo", 200).await;
+    let all = lab.bucket.list().await.unwrap().records;
+    let keep = |count| {
+        lab.bucket.expired(
+            all.clone(),
+            NonZeroU16::new(count).unwrap(),
+            newest.summary.created_s,
+        )
+    };
     assert_eq!(keep(2).await.unwrap(), []);
     assert_eq!(keep(1).await.unwrap(), std::slice::from_ref(&oldest));
     lab.bucket.delete(&oldest).await.unwrap();
-    assert_eq!(lab.bucket.list().await.unwrap(), [newest, intact]);
-    assert_eq!(lab.server.state().objects.len(), 7);
+    assert_eq!(
+        lab.bucket.list().await.unwrap().records,
+        [future, newest, intact]
+    );
+    assert_eq!(lab.server.state().objects.len(), 9);
+}
+
+#[tokio::test]
+async fn an_archived_record_hides_no_other() {
+    let lab = Lab::new().await;
+    let (archived, readable) = (lab.add("demo", 1).await, lab.add("demo", 2).await);
+    lab.server.state().archived = Some(store::name(&archived.summary));
+    let listing = lab.bucket.list().await.unwrap();
+    assert_eq!(
+        (listing.records, listing.unreadable.len()),
+        (vec![readable], 1)
+    );
 }

@@ -34,6 +34,8 @@ pub struct State {
     pub parts: BTreeMap<String, Bytes>,
     /// One for each upload of a part. The last one stays.
     pub faults: Vec<Fault>,
+    /// Objects with this in their keys are in cold storage.
+    pub archived: Option<String>,
     pub methods: Vec<Method>,
 }
 
@@ -75,6 +77,13 @@ impl Server {
             let mut state = self.state();
             state.methods.push(head.method.clone());
             match (part, state.faults.as_slice()) {
+                _ if state
+                    .archived
+                    .as_ref()
+                    .is_some_and(|name| key.contains(name)) =>
+                {
+                    Fault::Refuse(403, "InvalidObjectState")
+                }
                 (None, _) | (_, []) => Fault::None,
                 (_, [last]) => *last,
                 _ => state.faults.remove(0),

@@ -51,7 +51,6 @@ async fn one_grows_to_three_by_learners() {
         m2.members(true, SOON).await.err(),
         m2.get(b"a", SOON).await.err(),
         m2.alarms(SOON).await.err(),
-        m2.hash_kv(0, SOON).await.err(),
     ] {
         assert!(
             matches!(answer, Some(EtcdError::IsLearner { .. })),

@@ -36,22 +36,17 @@ async fn leadership_moves_only_from_the_leader_to_a_voter() {
     assert_eq!(moved.leader, Some(moved.member_id));
 
     let before = lab.client(1).put(b"k", b"v", SOON).await.unwrap();
-    let mut hashes = Vec::new();
     for n in all {
         let client = lab.client(n);
-        hashes.push(
-            eventually(SOON, "it has the revision", || async {
-                client.hash_kv(before, SOON).await.ok()
-            })
-            .await,
+        let keys = eventually(SOON, "it has the revision", || async {
+            client.count_local(before, SOON).await.ok()
+        })
+        .await;
+        assert_eq!(
+            (keys, client.keys(b"k", SOON).await.unwrap()),
+            (1, vec![b"k".to_vec()])
         );
     }
-    assert!(
-        hashes.iter().all(|h| h.hash == hashes[0].hash
-            && h.hash_revision == before
-            && h.compact_revision == hashes[0].compact_revision),
-        "{hashes:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,63 +1,48 @@
 //! Describes the cluster in a snapshot. Start at [`describe`].
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
 
-use prost::Message;
-use quorate_etcd::Client;
 use quorate_plan::{
-    backup::{BackupDescription, BackupSummary},
+    NodeName,
+    backup::{BackupDescription, BackupSummary, Layout, StoredMember},
+    certificates::SERVING,
     dry_run::FILES,
-    observation::{HostReport, KubeadmConfig, Manifest},
+    observation::{HostFacts, HostReport, KubeadmConfig},
+    settings::API_SERVER,
     state::ADOPTED,
+    version::Version,
 };
 
-use crate::{clients::flag_of, error::ActionError, facts};
+use super::{
+    objects::{ConfigMap, Objects},
+    programs::DATABASE_WITHIN,
+};
+use crate::{error::ActionError, facts};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-
-/// `restored` serves the snapshot. `report` is of the node that took it.
+/// `report` is of the node that took the snapshot.
 pub(super) async fn describe(
     summary: BackupSummary,
+    members: &BTreeMap<NodeName, StoredMember>,
     report: &HostReport,
-    restored: &Client,
+    objects: &Objects<'_>,
 ) -> Result<BackupDescription, ActionError> {
     let facts = &report.facts;
     let mut manifests = facts.manifests.get()?.clone();
     manifests.retain(|name, _| FILES.contains(&name.as_str()));
     let api = report.api.get().ok().and_then(Option::as_ref);
-    let prefix = etcd_prefix(&manifests);
-    // Only an API server can read ConfigMaps that are encrypted at rest.
+    // Only an API server can read ConfigMaps that a KMS encrypts.
     let from_api = || api?.kubeadm.get().ok()?.clone();
-    let mut kubeadm = stored_config(restored, prefix)
-        .await?
-        .or_else(from_api)
-        .ok_or_else(|| {
-            ActionError::new(
-                "cannot read kubeadm-config: the snapshot lacks it, or it is encrypted and the API does not respond",
-                "restore an earlier backup if the API cannot return",
-            )
-        })?;
+    let config = stored_config(objects).await?.or_else(from_api);
+    let lacks_kubeadm_config = config.is_none();
+    let mut kubeadm = config.unwrap_or_else(|| config_in_files(facts));
     if let Some(adopted) = kubeadm.adopted.take() {
         kubeadm.adopted = Some(Box::new(adopted.like(facts)?));
     }
     let daemon_sets = api.and_then(|api| api.node_images.get().ok());
     let static_pods = manifests.values().map(|manifest| &manifest.image);
-    let names: Vec<&str> = match report.etcd.get() {
-        Ok(Some(view)) => view
-            .members
-            .values()
-            .map(|member| member.name.as_str())
-            .collect(),
-        // The members when this one joined. Later ones are missing.
-        Ok(None) | Err(_) => {
-            let initial = flag_of(&manifests, "etcd", "initial-cluster").unwrap_or_default();
-            initial
-                .split(',')
-                .filter_map(|entry| Some(entry.split_once('=')?.0))
-                .collect()
-        }
-    };
-    let status = restored.status(ANSWER_WITHIN).await;
+    let status = objects.etcd.status(DATABASE_WITHIN).await;
+    let alarms = objects.etcd.alarms(DATABASE_WITHIN).await;
+    let alarms = alarms.map_err(ActionError::etcd("listing the restored alarms"))?;
     let pki = facts.pki.get()?;
     Ok(BackupDescription {
         summary,
@@ -65,7 +50,10 @@ pub(super) async fn describe(
         etcd_version: status
             .map_err(ActionError::etcd("the restored member's status"))?
             .version,
-        members: names.iter().filter_map(|name| name.parse().ok()).collect(),
+        members: members.keys().cloned().collect(),
+        alarms: alarms.iter().map(|alarm| alarm.kind.to_string()).collect(),
+        lacks_kubeadm_config,
+        layout: Some(layout(members, facts, objects).await?),
         authority: pki.authority.clone(),
         cluster_ca: pki.cluster_ca.clone(),
         settings: facts.maintenance.get()?.settings.clone(),
@@ -80,28 +68,88 @@ pub(super) async fn describe(
             .ok()
             .and_then(|own| Some(own.as_ref()?.schedule.clone())),
         manifests,
+    }
+    .with_versions())
+}
+
+/// A fact that is unknown leaves a gap, which the operator fills in. It must not cost the backup.
+async fn layout(
+    members: &BTreeMap<NodeName, StoredMember>,
+    facts: &HostFacts,
+    objects: &Objects<'_>,
+) -> Result<Layout, ActionError> {
+    let mut workers = objects.nodes().await?;
+    workers.retain(|node, address| {
+        !members.contains_key(node)
+            && members
+                .values()
+                .all(|member| member.address != Some(*address))
+    });
+    let mut addons = BTreeSet::new();
+    for name in [Layout::FLANNEL, Layout::KUBE_PROXY] {
+        addons.extend(
+            objects
+                .get(&format!("daemonsets/{name}"))
+                .await?
+                .map(|_| name.to_owned()),
+        );
+    }
+    Ok(Layout {
+        members: members.clone(),
+        workers,
+        addons,
+        shared_address: facts
+            .sharing
+            .get()
+            .ok()
+            .and_then(|sharing| Some(sharing.share.as_ref()?.address)),
+        hosts_file: facts
+            .hosts_file
+            .get()
+            .ok()
+            .and_then(|lines| lines.values().next().copied()),
+        sans: facts
+            .pki
+            .get()?
+            .certificates
+            .get(SERVING)
+            .map(|serving| serving.sans.clone())
+            .unwrap_or_default(),
+        has_bundle: matches!(facts.components.get(), Ok(Some(own)) if !own.bundle.is_empty()),
+        is_local: matches!(facts.mark.get(), Ok(Some(mark)) if mark.disposable),
     })
 }
 
-/// Where the API server stores its objects.
-pub(super) fn etcd_prefix(manifests: &BTreeMap<String, Manifest>) -> &str {
-    flag_of(manifests, "kube-apiserver", "etcd-prefix").unwrap_or("/registry")
+/// What the node's own files show of kubeadm's configuration. A recovery needs no more, because its API is back before other nodes join.
+fn config_in_files(facts: &HostFacts) -> KubeadmConfig {
+    let version = || Version::of_image(&facts.manifests.get().ok()?.get(API_SERVER)?.image);
+    let server = || {
+        facts
+            .kubeconfigs
+            .get()
+            .ok()?
+            .get("admin.conf")?
+            .strip_prefix("https://")
+    };
+    KubeadmConfig {
+        kubernetes: version()
+            .map(|version| version.to_string())
+            .unwrap_or_default(),
+        endpoint: server().unwrap_or_default().to_owned(),
+        adopted: None,
+    }
 }
 
-async fn stored_config(etcd: &Client, prefix: &str) -> Result<Option<KubeadmConfig>, ActionError> {
+/// `None`: the snapshot lacks it, or no key on this node decrypts it.
+async fn stored_config(objects: &Objects<'_>) -> Result<Option<KubeadmConfig>, ActionError> {
     let mut maps = Vec::new();
     for name in ["kubeadm-config", "kubelet-config", "quorate"] {
-        let key = format!(
-            "/{}/configmaps/kube-system/{name}",
-            prefix.trim_matches('/')
-        );
-        let stored = etcd.get(key.as_bytes(), ANSWER_WITHIN).await;
-        match stored
-            .map_err(ActionError::etcd("reading a restored ConfigMap"))?
-            .map(|entry| config_map(&entry.value))
-        {
+        let stored = objects
+            .get(&format!("configmaps/kube-system/{name}"))
+            .await?;
+        match stored.map(|stored| objects.decode::<ConfigMap>(&stored)) {
             Some(None) => return Ok(None),
-            data => maps.push(data.flatten()),
+            map => maps.push(map.flatten().map(|map| map.data)),
         }
     }
     let value = |map: usize, key: &str| Some(maps[map].as_ref()?.get(key)?.as_str());
@@ -114,24 +162,4 @@ async fn stored_config(etcd: &Client, prefix: &str) -> Result<Option<KubeadmConf
         adopted: config.adopted.filter(|_| is_adopted),
         ..config
     }))
-}
-
-/// The data of a ConfigMap as the API server stores it. `None`: it is encrypted.
-fn config_map(stored: &[u8]) -> Option<BTreeMap<String, String>> {
-    #[derive(Message)]
-    struct Envelope {
-        #[prost(message, optional, tag = "2")]
-        object: Option<ConfigMap>,
-    }
-    #[derive(Message)]
-    struct ConfigMap {
-        #[prost(btree_map = "string, string", tag = "2")]
-        data: BTreeMap<String, String>,
-    }
-    Some(
-        Envelope::decode(stored.strip_prefix(b"k8s\0")?)
-            .ok()?
-            .object?
-            .data,
-    )
 }

@@ -26,7 +26,7 @@ pub(crate) fn update(paths: &Paths) -> Result<(), FileError> {
     let Some(own) = backups::look(paths)? else {
         return files(paths).try_for_each(|file| durable::remove(&file));
     };
-    let newest = own.stored.first();
+    let newest = own.newest(crate::utc::now());
     let gauges = [
         (
             "last_success_timestamp_seconds",

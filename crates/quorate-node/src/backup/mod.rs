@@ -5,7 +5,9 @@
 mod copy;
 mod describe;
 pub(crate) mod files;
+mod members;
 pub(crate) mod metrics;
+mod objects;
 mod partial;
 pub(crate) mod parts;
 pub(crate) mod programs;

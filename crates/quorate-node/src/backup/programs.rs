@@ -7,18 +7,20 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::releases::ETCDUTL_FROM;
 use quorate_etcd::Client;
 use tokio::time::{Instant, sleep};
 
 use super::running;
 use crate::{
     clients,
-    command::{self, Command, Tools},
+    command::{self, Command, TOOL_WITHIN, Tools},
     containers::copy_programs,
     durable::FileError,
     error::ActionError,
     facts,
     paths::Paths,
+    pull::pull,
     utc,
 };
 
@@ -43,6 +45,7 @@ impl<'a> EtcdPrograms<'a> {
         folder: &Path,
     ) -> Result<Self, ActionError> {
         copy_programs(paths, tools, image, &NAMES, folder).await?;
+        add_etcdutl(paths, tools, image, folder).await?;
         Ok(Self::in_folder(paths, tools, folder))
     }
 
@@ -55,7 +58,10 @@ impl<'a> EtcdPrograms<'a> {
         folder: &Path,
     ) -> Result<Self, ActionError> {
         match Self::of_image(paths, tools, image, folder).await {
-            Err(_) if running::copy_programs(paths, database, &NAMES, folder)? => {
+            Err(_)
+                if !folder.join("etcd").exists()
+                    && running::copy_programs(paths, database, &NAMES, folder)? =>
+            {
                 Ok(Self::in_folder(paths, tools, folder))
             }
             result => result,
@@ -149,6 +155,32 @@ impl<'a> EtcdPrograms<'a> {
     }
 }
 
+/// Takes `etcdutl` from a later image in the same repository, if neither `image` nor the host has it. The member keeps its image, so that all nodes
+/// still run the same one.
+async fn add_etcdutl(
+    paths: &Paths,
+    tools: &Tools,
+    image: &str,
+    folder: &Path,
+) -> Result<(), ActionError> {
+    let (lacking, later) = ETCDUTL_FROM;
+    let is_needed = !folder.join("etcdutl").exists() && !command::installed(paths, "etcdutl");
+    let Some(repository) = image.strip_suffix(lacking).filter(|_| is_needed) else {
+        return Ok(());
+    };
+    let other = format!("{repository}{later}");
+    if !facts::list_images(tools, false, TOOL_WITHIN)
+        .await?
+        .contains(&other)
+    {
+        pull(&paths.at(facts::CONTAINERD), &other).await.map_err(|status| ActionError::because(
+   format!("{image} has no `etcdutl`, and {other} cannot be pulled"), status.message(),
+   "add that image to your mirror, or install `etcdutl` of etcd 3.6 in /usr/local/bin",
+  ))?;
+    }
+    copy_programs(paths, tools, &other, &["etcdutl"], folder).await
+}
+
 /// Checks that the certificates of a temporary etcd and its client have not expired. `next` is the advice if they have.
 pub(super) fn certificates_are_valid(paths: &Paths, next: &str) -> Result<(), ActionError> {
     for name in ["etcd/server.crt", "etcd/healthcheck-client.crt"] {
@@ -178,4 +210,35 @@ fn free_urls() -> std::io::Result<[String; 2]> {
         TcpListener::bind("127.0.0.1:0")?,
     );
     Ok([one.local_addr()?, other.local_addr()?].map(|address| format!("https://{address}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    use super::*;
+
+    /// Stands in for containerd with the two official images. Each program contains the name of its image.
+    const CTR: &str = r#"#!/bin/sh
+case $4 in
+mount) mkdir -p "$6/usr/local/bin"; cd "$6/usr/local/bin"; echo "$5" >etcd; case $5 in *3.6.5-0) echo "$5" >etcdutl; esac ;;
+unmount) rm -r "${6:?}/usr" ;;
+*) echo example.org/etcd:3.6.5-0 ;;
+esac
+"#;
+
+    #[tokio::test]
+    async fn an_image_without_etcdutl_gets_that_of_the_next_one() {
+        let machine = crate::testing::machine();
+        machine.write("/tools/ctr", CTR);
+        let (paths, mut tools) = (&machine.paths, Tools::default());
+        let folder = paths.at("/tools");
+        fs::set_permissions(folder.join("ctr"), fs::Permissions::from_mode(0o755)).unwrap();
+        tools.first = Some(folder.clone());
+        EtcdPrograms::of_image(paths, &tools, "example.org/etcd:3.6.4-0", &folder)
+            .await
+            .unwrap();
+        assert_eq!(machine.read("/tools/etcd"), "example.org/etcd:3.6.4-0\n");
+        assert_eq!(machine.read("/tools/etcdutl"), "example.org/etcd:3.6.5-0\n");
+    }
 }

@@ -30,7 +30,7 @@ use crate::{
     error::ActionError,
     facts::{self, backups},
     paths::Paths,
-    shown,
+    shown, utc,
 };
 
 pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {
@@ -148,7 +148,7 @@ async fn run(paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ActionError> {
             let summary = &received.record.summary;
             let (from, path) = (&summary.node, store.path(summary));
             say(&format!("received {} from {from}", path.display()));
-            prune(&store, &schedule(paths)?.1.schedule)?;
+            prune(&store, &schedule(paths)?.1.schedule, &received.record)?;
             match &own.schedule.s3 {
                 Some(url) if !received.is_uploaded().await => {
                     Box::pin(upload(url, &store, &received.record, say)).await
@@ -209,8 +209,7 @@ async fn take_and_share(
             // Copies of unchanged data would displace all earlier backups during a long outage.
             let revision = status.revision.unsigned_abs();
             if own
-                .stored
-                .first()
+                .newest(utc::now())
                 .is_some_and(|one| one.revision == revision)
             {
                 return Err(no_quorum(revision));
@@ -242,7 +241,7 @@ async fn take_and_share(
         turn.release(say).await;
     }
     let (store, record, schedule, origin, receivers) = taken?;
-    prune(&store, &schedule)?;
+    prune(&store, &schedule, &record)?;
     if let Some(url) = &schedule.s3 {
         Box::pin(upload(url, &store, &record, say)).await?;
         join_all(receivers.into_iter().map(Receiver::confirm_upload)).await;
@@ -300,7 +299,7 @@ async fn upload(
     say: &dyn Fn(&str),
 ) -> Result<(), ActionError> {
     let upload = async {
-        let bucket = Bucket::open(url, &store.cluster).await?;
+        let bucket = Bucket::open(url, Some(&store.cluster)).await?;
         let archive = store.path(&record.summary);
         bucket.upload(&archive, record, &mut drop).await
     };
@@ -325,12 +324,20 @@ async fn take(
     origin: Origin,
     say: &dyn Fn(&str),
 ) -> Result<Record, ActionError> {
-    let taken = Taken::new(paths, &mark.cluster, &mark.node, origin, say).await?;
+    let taken = Taken::new(
+        paths,
+        &mark.cluster,
+        &mark.node,
+        origin,
+        &schedule.recipients,
+        say,
+    )
+    .await?;
     let store = store(paths, &mark.cluster);
     let summary = taken.description.summary.clone();
     let mut partial = Partial::create(&store, summary.snapshot_bytes)?;
     let to = Hashed::new(partial.writer());
-    let (bytes, sha256) = taken.write(&schedule.recipients, to)?.sum();
+    let (bytes, sha256) = taken.write(to)?.sum();
     let record = Record {
         summary,
         bytes,
@@ -341,10 +348,15 @@ async fn take(
     Ok(record)
 }
 
-/// Deletes the expired backups.
-fn prune(store: &Store, schedule: &BackupSchedule) -> Result<(), FileError> {
+/// Deletes the expired backups. The `new` one stays whatever its date, because it is not uploaded yet.
+fn prune(store: &Store, schedule: &BackupSchedule, new: &Record) -> Result<(), FileError> {
     let failed = |doing| FileError::new(doing, &store.folder);
-    for record in store.expired(schedule.keep).map_err(failed("read"))? {
+    for record in store
+        .expired(schedule.keep, utc::now())
+        .map_err(failed("read"))?
+        .into_iter()
+        .filter(|record| record != new)
+    {
         store
             .delete(&record)
             .map_err(failed("delete a backup in"))?;

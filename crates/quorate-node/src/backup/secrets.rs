@@ -1,28 +1,28 @@
 //! Proves that the files of a backup open the Secrets in its snapshot. The API server only reads its encryption configuration when it starts, so a
 //! running cluster does not show that a key was lost. Start at [`check`].
 
-use std::{fmt, path::PathBuf};
+use std::fmt;
 
 use aes_gcm::{
     AesGcm,
     aead::{Aead, KeyInit, Payload, consts::U12, generic_array::GenericArray},
-    aes::{Aes128, Aes192, Aes256, cipher::BlockDecrypt},
+    aes::{Aes128, Aes192, Aes256},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyIvInit as _, block_padding::Pkcs7};
 use crypto_secretbox::XSalsa20Poly1305;
-use quorate_etcd::Client;
 use serde::Serialize;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::{files::encryption_keys, programs::DATABASE_WITHIN};
-use crate::{durable, error::ActionError, shown};
+use super::{objects::Objects, programs::DATABASE_WITHIN};
+use crate::{error::ActionError, shown};
 
 /// How many Secrets are tried. Clusters may have single Secrets whose key is long gone.
 const SAMPLE: u32 = 16;
 
 /// How every stored object begins.
-const MAGIC: &[u8] = b"k8s\0";
+pub(super) const MAGIC: &[u8] = b"k8s\0";
 
 /// What is known about the Secrets in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -65,24 +65,15 @@ impl SecretsCheck {
     }
 }
 
-/// Tries the keys in these files on Secrets of the restored snapshot. `prefix` is the API server's `--etcd-prefix`.
-pub(super) async fn check(
-    restored: &Client,
-    prefix: &str,
-    files: impl Iterator<Item = &PathBuf>,
-) -> Result<SecretsCheck, ActionError> {
-    let mut keys = Vec::new();
-    for file in files {
-        let content = Zeroizing::new(durable::read(file)?.unwrap_or_default());
-        keys.extend(encryption_keys(&content));
-    }
-    let secrets = format!("/{}/secrets/", prefix.trim_matches('/'));
+/// Tries the keys of the backup on Secrets of the restored snapshot.
+pub(super) async fn check(objects: &Objects<'_>) -> Result<SecretsCheck, ActionError> {
+    let (restored, secrets) = (objects.etcd, objects.key("secrets/"));
     let sample = restored.get_prefix(secrets.as_bytes(), SAMPLE, DATABASE_WITHIN);
     let sample = sample.await;
     let sample = sample.map_err(ActionError::etcd("reading restored Secrets"))?;
     let results = sample.entries.into_iter().map(|secret| {
         let stored = Zeroizing::new(secret.value);
-        open(&secret.key, &stored, &keys)
+        open(&secret.key, &stored, &objects.keys)
     });
     Ok(verdict(&results.collect::<Vec<_>>()))
 }
@@ -102,7 +93,6 @@ fn verdict(sample: &[SecretsCheck]) -> SecretsCheck {
     }
 }
 
-/// An encrypted value begins with `k8s:enc:PROVIDER:v1:KEY:`.
 fn open(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> SecretsCheck {
     if !stored.starts_with(b"k8s:enc:") {
         return SecretsCheck::Plaintext;
@@ -110,7 +100,17 @@ fn open(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> SecretsCheck {
     if stored.starts_with(b"k8s:enc:kms:") {
         return SecretsCheck::NeedKms;
     }
-    let opens = |(provider, key): &(String, Value)| -> Option<()> {
+    match decrypt(path, stored, keys) {
+        Some(_) => SecretsCheck::Decrypted,
+        None => SecretsCheck::Unreadable,
+    }
+}
+
+type Plain = Zeroizing<Vec<u8>>;
+
+/// Decrypts the value of the key `path` in etcd. An encrypted value begins with `k8s:enc:PROVIDER:v1:KEY:`.
+pub(super) fn decrypt(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> Option<Plain> {
+    let opens = |(provider, key): &(String, Value)| {
         let head = format!("k8s:enc:{provider}:v1:{}:", key["name"].as_str()?);
         let data = stored.strip_prefix(head.as_bytes())?;
         // Kubernetes ignores line breaks in base64.
@@ -127,22 +127,20 @@ fn open(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> SecretsCheck {
             _ => None,
         }
     };
-    match keys.iter().find_map(opens) {
-        Some(()) => SecretsCheck::Decrypted,
-        None => SecretsCheck::Unreadable,
-    }
+    keys.iter().find_map(opens)
 }
 
 /// CBC is not authenticated, so the beginning of the first block shows whether the key is right. The value begins with the IV.
-fn cbc<C: KeyInit + BlockDecrypt>(key: &[u8], data: &[u8]) -> Option<()> {
-    let (iv, first) = data.get(..32)?.split_at(16);
-    let mut block = GenericArray::clone_from_slice(first);
-    C::new_from_slice(key).ok()?.decrypt_block(&mut block);
-    let plain = block.iter().zip(iv).map(|(byte, mask)| byte ^ mask);
-    plain
-        .take(MAGIC.len())
-        .eq(MAGIC.iter().copied())
-        .then_some(())
+fn cbc<C: KeyInit + BlockCipher + BlockDecryptMut>(key: &[u8], data: &[u8]) -> Option<Plain> {
+    let (iv, blocks) = data.split_at_checked(16)?;
+    let mut plain = Zeroizing::new(blocks.to_vec());
+    let length = cbc::Decryptor::<C>::new_from_slices(key, iv)
+        .ok()?
+        .decrypt_padded_mut::<Pkcs7>(&mut plain)
+        .ok()?
+        .len();
+    plain.truncate(length);
+    plain.starts_with(MAGIC).then_some(plain)
 }
 
 /// The value begins with the nonce.
@@ -151,11 +149,11 @@ fn sealed<C: KeyInit + Aead>(
     data: &[u8],
     nonce_bytes: usize,
     aad: &[u8],
-) -> Option<()> {
+) -> Option<Plain> {
     let (nonce, msg) = data.split_at_checked(nonce_bytes)?;
     let cipher = C::new_from_slice(key).ok()?;
     let plain = cipher.decrypt(GenericArray::from_slice(nonce), Payload { msg, aad });
-    plain.ok().map(Zeroizing::new).map(drop)
+    plain.ok().map(Zeroizing::new)
 }
 
 #[cfg(test)]
@@ -209,6 +207,11 @@ mod tests {
             assert_eq!(
                 opened(&stored, &keys),
                 SecretsCheck::Decrypted,
+                "{provider}"
+            );
+            let plain = decrypt(path.as_bytes(), &stored, &keys).unwrap();
+            assert!(
+                plain.starts_with(MAGIC) && plain.ends_with(b"\x1a\0\x22\0"),
                 "{provider}"
             );
             assert_eq!(opened(&stored, &keys[..2]), SecretsCheck::Unreadable);

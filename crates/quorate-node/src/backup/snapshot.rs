@@ -10,7 +10,7 @@ use std::{
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     guard::{needed_for_snapshot, snapshot_reserve},
-    observation::Snapshot,
+    observation::{Kubelet, Snapshot},
 };
 use tokio::io::AsyncWriteExt as _;
 
@@ -18,6 +18,7 @@ use crate::{
     durable::{self, FileError},
     error::ActionError,
     facts::{self, Disk},
+    paths::Paths,
 };
 
 /// Maximum time until the first byte of etcd's snapshot, and between two parts of it.
@@ -47,7 +48,17 @@ const LOOKS_EVERY_BYTES: u64 = 64 << 20;
 /// Checks that this much can be written to a folder, and that enough is left for etcd and the kubelet.
 pub(crate) fn has_room_for(folder: &Path, bytes: u64) -> Result<(), ActionError> {
     let disk = facts::disk(folder)?;
-    has_room(disk, needed_for_snapshot(bytes, disk.bytes), folder)
+    has_room(
+        disk,
+        needed_for_snapshot(bytes, eviction_bytes(disk)),
+        folder,
+    )
+}
+
+/// The free space below which the kubelet of this machine evicts pods. The operator's machine has no kubelet.
+fn eviction_bytes(disk: Disk) -> u64 {
+    let kubelet = facts::kubelet::look(&Paths::host()).unwrap_or_else(|_| Some(Kubelet::default()));
+    kubelet.map_or(0, |kubelet| kubelet.eviction_bytes(disk.bytes))
 }
 
 fn has_room(disk: Disk, needed: u64, folder: &Path) -> Result<(), ActionError> {
@@ -104,7 +115,11 @@ fn keep_reserve(path: &Path, before_bytes: u64, after_bytes: u64) -> Result<(), 
         return Ok(());
     }
     let disk = facts::disk(path)?;
-    has_room(disk, snapshot_reserve(after_bytes, disk.bytes), path)
+    has_room(
+        disk,
+        snapshot_reserve(after_bytes, eviction_bytes(disk)),
+        path,
+    )
 }
 
 /// Writes the snapshot. Its hash is verified during the transfer, and once more from the disk.
@@ -181,13 +196,14 @@ mod tests {
                 free_bytes: free * GIB,
                 bytes: size * GIB,
             };
-            let needed = needed_for_snapshot(db * GIB, disk.bytes);
+            let needed =
+                needed_for_snapshot(db * GIB, Kubelet::default().eviction_bytes(disk.bytes));
             has_room(disk, needed, Path::new("/x")).map_err(|err| err.to_string())
         };
-        judge(6, 8, 20).unwrap();
-        assert!(judge(6, 7, 20).unwrap_err().contains("needs 8192 MiB free"));
-        assert!(judge(1, 10, 100).is_err(), "a tenth of the disk");
-        judge(1, 21, 4000).unwrap();
+        judge(6, 8, 10).unwrap();
+        assert!(judge(6, 7, 10).unwrap_err().contains("needs 8192 MiB free"));
+        assert!(judge(1, 15, 100).is_err(), "the kubelet evicts below 15 %");
+        judge(1, 16, 100).unwrap();
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Takes a backup, and proves it: the snapshot is restored into a temporary etcd, whose keys must have the same hash and number as those of the
-//! source. Start at [`Taken::new`].
+//! Takes a backup, and proves it: the snapshot must match the checksum that etcd sends with it, and a temporary etcd must restore as many keys as the
+//! source had. Start at [`Taken::new`].
 
 use std::{
     collections::BTreeMap,
@@ -12,16 +12,17 @@ use std::{
 
 use quorate_backup::{archive, keys};
 use quorate_base::lock::FileLock;
-use quorate_etcd::{Client, HashKv};
+use quorate_etcd::{AlarmKind, Client, MemberId};
 use quorate_plan::{
     ClusterName, NodeName,
-    backup::{BackupDescription, BackupSummary},
+    backup::{BackupDescription, BackupSummary, StoredMember},
     observation::{HostReport, Look, Snapshot},
 };
 
 use super::{
-    describe::{describe, etcd_prefix},
-    files,
+    describe::describe,
+    files, members,
+    objects::Objects,
     programs::{DATABASE_WITHIN, EtcdPrograms, certificates_are_valid, wait_for_quorum},
     secrets, snapshot,
 };
@@ -39,6 +40,9 @@ pub(super) const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 
 /// The name of the [`WorkFolder`] of a backup.
 pub(super) const WORK_FOLDER: &str = "backup-work";
+
+/// The data directory of the temporary etcd, in that folder.
+const SCRATCH: &str = "data";
 
 /// Where a snapshot comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +112,7 @@ impl Taken {
         cluster: &ClusterName,
         node: &NodeName,
         origin: Origin,
+        recipients: &[String],
         say: &dyn Fn(&str),
     ) -> Result<Self, ActionError> {
         let folder = WorkFolder::new(paths, WORK_FOLDER, say)?;
@@ -129,10 +134,10 @@ impl Taken {
             EtcdPrograms::of_member(paths, &tools, &etcd.image, &database, &folder.path).await?;
         let (path, scratch) = (
             folder.path.join(archive::SNAPSHOT),
-            folder.path.join("data"),
+            folder.path.join(SCRATCH),
         );
 
-        // The API server compacts etcd every five minutes. Hashes from before and after that differ, and a second snapshot avoids it.
+        // The API server compacts etcd every five minutes. A snapshot from after that may lack the counted revision, and a second one avoids it.
         for _ in 0..2 {
             let created_s = match origin {
                 // Its data is as old as its last write. With a later time, it would pass for the newest backup of the cluster.
@@ -140,40 +145,24 @@ impl Taken {
                 Origin::Member | Origin::DataDirectory => utc::now(),
             };
             removal::remove_folder(&scratch)?;
-            let (source, snapshot) = match origin {
-                Origin::Member | Origin::IsolatedMember => {
-                    say("taking a snapshot");
-                    let member = clients::etcd(paths, clients::LOCAL_ETCD)?;
-                    if origin == Origin::Member {
-                        wait_for_quorum(&member, QUORUM_WITHIN).await?;
-                    }
-                    hash_and_save(&member, &path).await?
-                }
-                Origin::DataDirectory => {
-                    say("taking a snapshot of a copy of etcd's data");
-                    durable::private_folder(&scratch)?;
-                    let copy = Command::new("cp", DATABASE_WITHIN)
-                        .arg("-RL")
-                        .arg(data.join("member"));
-                    tools.run(copy.arg(&scratch)).await?;
-                    let saved = programs
-                        .serve(&scratch, async |etcd| hash_and_save(etcd, &path).await)
-                        .await?;
-                    removal::remove_folder(&scratch)?;
-                    saved
-                }
-            };
+            let (source, snapshot, members) =
+                save(paths, &programs, origin, &data, &folder, say).await?;
             say("restoring it into a temporary etcd");
-            programs.restore(&path, &scratch, &[]).await?;
+            // Saving has verified the checksum from the disk.
+            programs
+                .restore(&path, &scratch, &["--skip-hash-check".into()])
+                .await?;
             let mut files = files::to_back_up(paths, manifests, say)?;
             let verify = async |etcd: &Client| {
                 let (revision, keys) = count_keys(etcd).await?;
                 if !has_content(etcd, &source).await? {
                     return Ok(None);
                 }
-                let secrets = secrets::check(etcd, etcd_prefix(manifests), files.values()).await?;
+                let objects = Objects::new(etcd, manifests, &files)?;
+                let secrets = secrets::check(&objects).await?;
                 // A recovery saves whatever is left.
                 if origin != Origin::DataDirectory {
+                    is_not_corrupt(etcd, &source).await?;
                     secrets.require_readable(
                         "put the configuration that the API server was started with into /etc/kubernetes on this node",
                     )?;
@@ -187,8 +176,13 @@ impl Taken {
                     keys,
                     snapshot_bytes: snapshot.bytes,
                     snapshot_sha256: snapshot.sha256,
+                    recipients: recipients.to_vec(),
+                    kubernetes: None,
+                    upgrading_to: None,
                 };
-                describe(summary, &report, etcd).await.map(Some)
+                describe(summary, &members, &report, &objects)
+                    .await
+                    .map(Some)
             };
             if let Some(description) = Box::pin(programs.serve(&scratch, verify)).await? {
                 removal::remove_folder(&scratch)?;
@@ -207,11 +201,63 @@ impl Taken {
     }
 
     /// Writes the encrypted archive.
-    pub(crate) fn write<W: Write>(&self, recipients: &[String], out: W) -> Result<W, ActionError> {
-        let mut encrypted = keys::encrypt(recipients, out)?;
+    pub(crate) fn write<W: Write>(&self, out: W) -> Result<W, ActionError> {
+        let mut encrypted = keys::encrypt(&self.description.summary.recipients, out)?;
         let written = archive::write(&mut encrypted, &self.description, &self.files)
             .and_then(|()| encrypted.finish());
         Ok(written.map_err(FileError::new("write the archive of", &self.folder.path))?)
+    }
+}
+
+/// Saves the snapshot in the folder. `data` is the member's data directory.
+async fn save(
+    paths: &Paths,
+    programs: &EtcdPrograms<'_>,
+    origin: Origin,
+    data: &Path,
+    folder: &WorkFolder,
+    say: &dyn Fn(&str),
+) -> Result<(Content, Snapshot, BTreeMap<NodeName, StoredMember>), ActionError> {
+    let (path, scratch) = (
+        folder.path.join(archive::SNAPSHOT),
+        folder.path.join(SCRATCH),
+    );
+    if origin == Origin::DataDirectory {
+        say("taking a snapshot of a copy of etcd's data");
+        durable::private_folder(&scratch)?;
+        let copy = Command::new("cp", DATABASE_WITHIN)
+            .arg("-RL")
+            .arg(data.join("member"));
+        Tools::default().run(copy.arg(&scratch)).await?;
+        let members = members::read(&scratch.join("member/snap/db"))?;
+        let (source, snapshot) = programs
+            .serve(&scratch, async |etcd| count_and_save(etcd, &path).await)
+            .await?;
+        removal::remove_folder(&scratch)?;
+        return Ok((source, snapshot, members));
+    }
+    say("taking a snapshot");
+    let member = clients::etcd(paths, clients::LOCAL_ETCD)?;
+    if origin == Origin::Member {
+        wait_for_quorum(&member, QUORUM_WITHIN).await?;
+    }
+    let (source, snapshot) = count_and_save(&member, &path).await?;
+    Ok((source, snapshot, members::read(&path)?))
+}
+
+/// A corrupt member's snapshot matches that member, and would displace good backups. The snapshot has the alarms, also without a quorum.
+async fn is_not_corrupt(restored: &Client, source: &Content) -> Result<(), ActionError> {
+    let alarms = restored.alarms(DATABASE_WITHIN).await;
+    let alarms = alarms.map_err(ActionError::etcd("listing the restored alarms"))?;
+    // etcd names no member if it cannot tell which one differs.
+    match alarms.iter().any(|alarm| {
+        alarm.kind == AlarmKind::Corrupt && [source.member, MemberId(0)].contains(&alarm.member)
+    }) {
+        true => Err(ActionError::new(
+            "etcd has raised the alarm CORRUPT for this member",
+            "see `quorate explain alarm-raised`",
+        )),
+        false => Ok(()),
     }
 }
 
@@ -252,20 +298,28 @@ fn modified_s(about: &fs::Metadata) -> u64 {
 
 /// What a member had at one revision.
 pub(super) struct Content {
-    pub(super) hash: HashKv,
+    member: MemberId,
+    pub(super) revision: i64,
     pub(super) keys: u64,
 }
 
-/// Reads what the member has. That needs no quorum.
-pub(super) async fn hash_and_save(
+/// Reads what the member has. That needs no quorum. The member does not hash its keys, because all its writes would wait meanwhile.
+pub(super) async fn count_and_save(
     etcd: &Client,
     path: &Path,
 ) -> Result<(Content, Snapshot), ActionError> {
-    let hash = etcd.hash_kv(0, DATABASE_WITHIN).await;
-    let hash = hash.map_err(ActionError::etcd("hashing its keys"))?;
-    let keys = etcd.count_local(hash.revision, DATABASE_WITHIN).await;
+    let status = etcd.status(QUORUM_WITHIN).await;
+    let status = status.map_err(ActionError::etcd("its status"))?;
+    let keys = etcd.count_local(status.revision, DATABASE_WITHIN).await;
     let keys = keys.map_err(ActionError::etcd("counting its keys"))?;
-    Ok((Content { hash, keys }, snapshot::save(etcd, path).await?))
+    Ok((
+        Content {
+            member: status.member_id,
+            revision: status.revision,
+            keys,
+        },
+        snapshot::save(etcd, path).await?,
+    ))
 }
 
 /// The revision of a restored snapshot, and its number of keys.
@@ -277,21 +331,18 @@ pub(super) async fn count_keys(restored: &Client) -> Result<(u64, u64), ActionEr
 
 /// Compares the restored keys with those of the source. `false`: a compaction came in between.
 pub(super) async fn has_content(restored: &Client, source: &Content) -> Result<bool, ActionError> {
-    let revision = source.hash.revision;
-    let hash = restored.hash_kv(revision, DATABASE_WITHIN).await;
-    let hash = hash.map_err(ActionError::etcd("hashing the restored keys"))?;
-    if hash.compact_revision != source.hash.compact_revision {
-        return Ok(false);
-    }
-    let keys = restored.count_local(revision, DATABASE_WITHIN).await;
-    let keys = keys.map_err(ActionError::etcd("counting the restored keys"))?;
-    if (hash.hash, keys) == (source.hash.hash, source.keys) {
+    let revision = source.revision;
+    let keys = match restored.count_local(revision, DATABASE_WITHIN).await {
+        Err(error) if error.is_compacted() => return Ok(false),
+        keys => keys.map_err(ActionError::etcd("counting the restored keys"))?,
+    };
+    if keys == source.keys {
         return Ok(true);
     }
     Err(ActionError::new(
         format!(
-            "the restored snapshot has {keys} keys with hash {}, but etcd had {} keys with hash {} at revision {revision}",
-            hash.hash, source.keys, source.hash.hash
+            "the restored snapshot has {keys} keys, but etcd had {} keys at revision {revision}",
+            source.keys
         ),
         "check the disk and memory of this host, and take the backup on another one with --node",
     ))

@@ -67,9 +67,17 @@ pub async fn send_archive(
         }
     };
     let say = |line: &str| send(BackupLine::Progress(shown::line(line)));
-    let taken = Box::pin(Taken::new(paths, &order.cluster, &order.node, origin, &say)).await?;
+    let taken = Box::pin(Taken::new(
+        paths,
+        &order.cluster,
+        &order.node,
+        origin,
+        recipients,
+        &say,
+    ))
+    .await?;
     send(BackupLine::Archive(taken.description.summary.clone()));
-    let parts = taken.write(recipients, Parts::new(out.into_inner()))?;
+    let parts = taken.write(Parts::new(out.into_inner()))?;
     parts
         .end()
         .map_err(FileError::new("send the archive from", &paths.state("")))?;

@@ -6,8 +6,8 @@ use quorate_backup::archive;
 use quorate_etcd::Client;
 
 use super::{
-    describe::etcd_prefix,
     files,
+    objects::Objects,
     programs::{self, EtcdPrograms},
     secrets::{self, SecretsCheck},
     take::{WorkFolder, count_keys},
@@ -56,7 +56,7 @@ pub async fn try_restore(
                 next,
             ));
         }
-        secrets::check(etcd, etcd_prefix(&description.manifests), files.values())
+        secrets::check(&Objects::new(etcd, &description.manifests, &files)?)
             .await?
             .require_readable("a restore needs the keys from another place")
     };

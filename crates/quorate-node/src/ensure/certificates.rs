@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_plan::{
-    Permit,
+    Goal, Permit,
     kubeadm::{ClusterSettings, Peer},
     observation::Certificate,
     state,
@@ -51,6 +51,9 @@ impl Act for state::Certificates {
         let settings = &self.settings;
         let node = &self.node;
         if facts::authority_digest(work.paths)?.is_none() {
+            if let Goal::Restore { .. } = work.claim.intent.goal {
+                return Box::pin(super::unsigned_certificates::issue(work, settings, node)).await;
+            }
             return Err(ActionError::new(
                 "this host has no complete set of CAs",
                 "run `quorate apply` again",

@@ -5,10 +5,12 @@ use quorate_plan::{Permit, state};
 use super::{
     ANSWER_WITHIN, Act, Work, certificates_renewed::restart, own_api, serving_certificate,
 };
-use crate::{clients, error::ActionError, external_ca, shown};
+use crate::{clients, durable, error::ActionError, external_ca, facts, shown};
 
 impl Act for state::CertificatesInstalled {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        // A new host of a restore has rendered its manifests before it had the CA, and kubeadm renders other flags for an external one.
+        durable::remove(&work.paths.run(facts::DRY_RUN))?;
         if let Some(previous) = external_ca::install(work.paths, self)? {
             let previous = previous.display();
             work.progress

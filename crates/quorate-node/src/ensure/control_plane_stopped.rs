@@ -32,7 +32,7 @@ impl Act for state::ControlPlaneStopped {
         if !kubelet_runs(work)? {
             // Without a kubelet, no other process stops the containers.
             for (name, _) in COMPONENTS {
-                for id in containers::of(work.tools, name).await? {
+                for id in containers::of(work.tools, name, work.node).await? {
                     containers::signal(work.tools, &id, "SIGTERM").await?;
                 }
             }

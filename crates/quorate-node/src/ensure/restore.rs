@@ -16,8 +16,9 @@ use quorate_plan::{
 
 use super::{Act, Work, etcd_member, kubelet, required};
 use crate::{
+    archive_dir::ArchiveDir,
     backup::{files, programs::EtcdPrograms, snapshot, transfer},
-    containers,
+    clients, containers,
     durable::{self, FileError},
     error::ActionError,
     facts::{self, backups::RESTORE},
@@ -63,6 +64,10 @@ async fn stage(
         }
         .into());
     };
+    let extracted = transfer::received(work.paths, &backup.summary.snapshot_sha256);
+    if !restore.members.contains(&state.node) {
+        return files::put_back(work.paths, &extracted);
+    }
     let etcd = etcd_manifest(work)?;
     let own_url = etcd.flag("initial-advertise-peer-urls").unwrap_or_default();
     if own_url != peer_url || etcd.flag("wal-dir").is_some() {
@@ -77,7 +82,6 @@ async fn stage(
             "correct the address in the cluster file, or restore onto a new host",
         ));
     }
-    let extracted = transfer::received(work.paths, &backup.summary.snapshot_sha256);
     files::put_back(work.paths, &extracted)?;
     let data = data_directory(work)?;
     let staged = data.join(STAGED);
@@ -128,7 +132,7 @@ async fn stop_control_plane(work: &Work<'_>) -> Result<(), ActionError> {
     work.wait("the control plane to stop", || async {
         let mut left = Vec::new();
         for name in FILES.into_iter().rev() {
-            for id in containers::of(work.tools, name)
+            for id in containers::of(work.tools, name, work.node)
                 .await
                 .map_err(|error| shown::chain(&error))?
             {
@@ -154,13 +158,15 @@ impl Act for state::RestoreInstalled {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
         required(self, permit)?;
         stop_control_plane(work).await?;
+        if !self.restore.members.contains(&self.node) {
+            forget_member(work).await?;
+            return record(work, &self.restore, RestorePhase::Installed, false);
+        }
         let data = data_directory(work)?;
         if !is_of(&data, &self.restore)? {
             check_data(work, &data.join(STAGED), &self.restore)?;
-            if let Some(previous) = swap(&data)? {
-                work.progress
-                    .say(format!("the previous data is in {}", previous.display()));
-            }
+            archive_data(work, &data)?;
+            durable::rename(&data.join(STAGED).join("member"), &data.join("member"))?;
         }
         removal::remove_folder(&data.join(STAGED))?;
         if !work.paths.manifest("etcd").exists() {
@@ -174,17 +180,33 @@ impl Act for state::RestoreInstalled {
     }
 }
 
-/// Moves the staged data into place. Returns where the previous data is.
-fn swap(data: &Path) -> Result<Option<PathBuf>, FileError> {
+fn archive_data(work: &Work<'_>, data: &Path) -> Result<(), FileError> {
     let member = data.join("member");
-    let previous = member
-        .exists()
-        .then(|| data.join(format!("member.before-restore-{}", utc::stamp(utc::now()))));
-    if let Some(previous) = &previous {
-        durable::rename(&member, previous)?;
+    if member.exists() {
+        let previous = data.join(format!("member.before-restore-{}", utc::stamp(utc::now())));
+        durable::rename(&member, &previous)?;
+        work.progress
+            .say(format!("the previous data is in {}", previous.display()));
     }
-    durable::rename(&data.join(STAGED).join("member"), &member)?;
-    Ok(previous)
+    Ok(())
+}
+
+/// Leaves a stopped node as its join expects it. Its certificates and all other static pods stay. The kubelet is blocked until etcd has no manifest.
+async fn forget_member(work: &Work<'_>) -> Result<(), ActionError> {
+    let facts = work.seen.host(work.node)?;
+    let data = clients::flag_of(facts.manifests.get()?, "etcd", "data-dir");
+    archive_data(work, &work.paths.at(data.unwrap_or(facts::ETCD_DATA)))?;
+    let archive = ArchiveDir::new(work.paths);
+    for file in facts::copies_of(work.paths, "etcd")?
+        .into_iter()
+        .chain(["etcd.yaml".to_owned()])
+    {
+        archive.take(&format!("/etc/kubernetes/manifests/{file}"))?;
+    }
+    archive.take("/var/lib/quorate/etcd-member.json")?;
+    work.systemctl(&["disable", "kubelet.service"]).await?;
+    durable::remove(&work.paths.unit(DROP_IN))?;
+    work.systemctl(&["daemon-reload"]).await
 }
 
 impl Act for state::RestoreStarted {
@@ -215,7 +237,7 @@ impl Act for state::RestoreFinished {
             work.systemctl(&["try-restart", "kubelet.service"]).await?;
         }
         super::pod_subnet::follow(work).await?;
-        record(work, &self.restore, RestorePhase::Finished, false)
+        record(work, &self.restore, self.phase(), false)
     }
 }
 

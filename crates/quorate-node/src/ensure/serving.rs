@@ -54,7 +54,7 @@ fn readyz_line(body: &str) -> String {
 }
 
 /// Adds the last lines of the containers' logs to an error, or the kubelet's last error for a container that has none.
-async fn with_logs(paths: &Paths, tools: &Tools, err: ActionError) -> ActionError {
+pub(super) async fn with_logs(paths: &Paths, tools: &Tools, err: ActionError) -> ActionError {
     let ActionError::Late {
         what,
         waited_s,

@@ -15,7 +15,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Refusal,
-    certificates::{Question, RENEWABLE, Reply, SERVING, SignedCertificate, stem},
+    certificates::{KUBELET, Question, Reply, SERVING, SignedCertificate, signable, stem},
     state::CertificatesInstalled,
 };
 use rustls_pki_types::CertificateDer;
@@ -32,8 +32,10 @@ const CONTROLLER_MANAGER: &str = "controller-manager.conf";
 /// If a certificate or a key of this host cannot be used.
 pub(crate) fn reply(paths: &Paths, question: &Question) -> Result<Reply, ActionError> {
     let mut reply = Reply::default();
-    for (file, ca) in RENEWABLE {
-        let external = !paths.kubernetes(ca.key).exists();
+    let unsigned = facts::pki::look(paths)?.unsigned;
+    for (file, ca) in signable() {
+        let external =
+            !paths.kubernetes(ca.key).exists() && (file != KUBELET || unsigned.contains(file));
         let offered = question.signed.as_ref().and_then(|signed| signed.get(file));
         if !external && offered.is_none() {
             continue;
@@ -68,7 +70,7 @@ pub(crate) fn reply(paths: &Paths, question: &Question) -> Result<Reply, ActionE
         };
         match checked {
             Ok(signed) => {
-                if signed.not_after < leaf.current.not_after {
+                if signed.not_after < leaf.current.not_after && !unsigned.contains(file) {
                     reply.expire_earlier.insert(file.into());
                 }
                 reply.accepted.insert(file.into(), signed);
@@ -137,7 +139,7 @@ pub(crate) fn install(
     let id = facts::hex(&Sha256::digest(digests)[..6]);
     let previous = paths.state("certificates").join(format!("before-{id}"));
     let mut replaced = false;
-    for (file, ca) in RENEWABLE {
+    for (file, ca) in signable() {
         if let Some(signed) = reply.accepted.get(file)
             && let Some(leaf) = Leaf::read(paths, file)?
             && leaf.current.digest.as_ref() != Some(&signed.digest)

@@ -1,7 +1,10 @@
 //! The backup schedule of this host, its backups, and its last restore.
 
 use quorate_backup::store::Store;
-use quorate_plan::{restore::RestoreRecord, schedule::ScheduledBackups};
+use quorate_plan::{
+    restore::RestoreRecord,
+    schedule::{BackupSummary, ScheduledBackups},
+};
 
 use super::usable::has_content;
 use crate::{
@@ -27,16 +30,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Option<Box<ScheduledBackups>>, FileE
     else {
         return Ok(None);
     };
-    if let Some(mark) = super::mark(paths)? {
-        let store = Store {
-            folder: paths.state(FOLDER),
-            cluster: mark.cluster,
-        };
-        let records = store
-            .list()
-            .map_err(FileError::new("read", &store.folder))?;
-        own.stored = records.into_iter().map(|record| record.summary).collect();
-    }
+    own.stored = stored(paths)?;
     own.enabled = paths.unit("timers.target.wants").join(TIMER).is_symlink()
         && has_content(&paths.unit(TIMER))?
         && has_content(&paths.unit(SERVICE))?;
@@ -46,4 +40,26 @@ pub(crate) fn look(paths: &Paths) -> Result<Option<Box<ScheduledBackups>>, FileE
 
 pub(crate) fn restore(paths: &Paths) -> Result<Option<Box<RestoreRecord>>, FileError> {
     durable::read_json(&paths.state(RESTORE))
+}
+
+/// The backups of a host without a schedule.
+pub(super) fn kept(paths: &Paths) -> Result<Vec<BackupSummary>, FileError> {
+    match paths.state(FOLDER).exists() && !has_content(&paths.state(SCHEDULE))? {
+        true => stored(paths),
+        false => Ok(Vec::new()),
+    }
+}
+
+fn stored(paths: &Paths) -> Result<Vec<BackupSummary>, FileError> {
+    let Some(mark) = super::mark(paths)? else {
+        return Ok(Vec::new());
+    };
+    let store = Store {
+        folder: paths.state(FOLDER),
+        cluster: mark.cluster,
+    };
+    let records = store
+        .list()
+        .map_err(FileError::new("read", &store.folder))?;
+    Ok(records.into_iter().map(|record| record.summary).collect())
 }

@@ -279,6 +279,7 @@ mod tests {
             flags: vec![format!("--data-dir={folder}")],
             mounts: BTreeSet::new(),
             files: BTreeMap::new(),
+            encryption: None,
             proxies: BTreeMap::new(),
         };
         let of = |folder: &str| {

@@ -33,7 +33,7 @@ EnvironmentFile=-/etc/default/kubelet
 ExecStart=kubelet $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
 ";
 
-pub(super) fn look(paths: &Paths) -> Result<Option<Kubelet>, FileError> {
+pub(crate) fn look(paths: &Paths) -> Result<Option<Kubelet>, FileError> {
     let mut service = Service::default();
     for text in units(paths, "kubelet.service")? {
         service.read(&text);

@@ -17,6 +17,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
     Ok(Maintenance {
         restarts_pods: paths.state(RESTARTING).exists() || paths.state(PREVIOUS).exists(),
         settings: crate::settings::applied(paths)?,
+        kept_backups: super::backups::kept(paths)?,
         reboot_required: paths.at("/run/reboot-required").exists(),
         completed: durable::read_text(&paths.state(COMPLETED))?,
         upgrade: durable::read_json(&paths.state(UPGRADE))?,

@@ -179,6 +179,10 @@ const COMPARED_BYTES_MAX: u64 = 8 << 20;
 
 /// Updates the digests of the files that a manifest refers to, from their current content on this host.
 pub(super) fn look_at_files(paths: &Paths, manifest: &mut Manifest) {
+    manifest.encryption = manifest
+        .encryption
+        .take()
+        .and_then(|named| super::encryption::look(paths, named.file));
     for (path, sum) in &mut manifest.files {
         *sum = match digest(&paths.at(path.as_str())) {
             Ok(sum) => sum,

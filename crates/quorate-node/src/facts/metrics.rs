@@ -300,6 +300,7 @@ etcd_disk_wal_fsync_duration_seconds_count 1000
             flags,
             mounts: [].into(),
             files: BTreeMap::new(),
+            encryption: None,
             proxies: BTreeMap::new(),
         };
         [("etcd".to_owned(), manifest)].into()

@@ -49,6 +49,9 @@ pub(crate) const KUBECONFIGS: [&str; 5] = [
     "scheduler.conf",
 ];
 
+/// The digests of placeholders for the certificates of an external CA, in Quorate's state.
+pub(crate) const UNSIGNED: &str = "unsigned-certificates.json";
+
 pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
     let there = usable_ca_files(paths)?;
     // A worker only has the cluster's CA certificate.
@@ -76,7 +79,14 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
             certificates.insert(name.to_owned(), certificate);
         }
     }
+    let placeholders: BTreeSet<Option<String>> =
+        durable::read_json(&paths.state(UNSIGNED))?.unwrap_or_default();
     Ok(Pki {
+        unsigned: certificates
+            .iter()
+            .filter(|(_, one)| placeholders.contains(&one.digest))
+            .map(|(file, _)| file.clone())
+            .collect(),
         authority: authority_digest(paths)?,
         missing,
         cluster_ca: certificate_digest(&paths.pki("ca.crt"))?,

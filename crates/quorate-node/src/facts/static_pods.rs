@@ -301,6 +301,7 @@ mod tests {
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             mounts: BTreeSet::new(),
             files: BTreeMap::new(),
+            encryption: None,
             proxies: BTreeMap::new(),
         }
     }

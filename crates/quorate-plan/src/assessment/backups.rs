@@ -28,10 +28,17 @@ pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
             format!("on {node}, {fault}"),
         ))
     };
-    intent
-        .spec
-        .control_plane
-        .keys()
+    let misdated = |node| {
+        let facts = seen.host(node).ok()?;
+        let first = facts.backups.get().ok()?.as_ref()?.stored.first()?;
+        first.is_from_the_future(facts.machine.get().ok()?.clock_ms / 1000).then(|| {
+  let what = format!("on {node}, backup {:.8} has a date in the future", quorate_base::escape::line(&first.snapshot_sha256));
+  Problem::on(ProblemKind::Backups, "backups", what).by_hand(format!("correct the clock of {node}, or move that backup out of /var/lib/quorate/backups there"))
+ })
+    };
+    let nodes = || intent.spec.control_plane.keys();
+    nodes()
         .filter_map(problem)
+        .chain(nodes().filter_map(misdated))
         .collect()
 }

@@ -130,6 +130,9 @@ problems! {
     ManifestFault = "manifest-fault", may_pass, "a file among the static pod manifests is invalid or a copy",
         manual "move the file out of /etc/kubernetes/manifests on NODE",
         [];
+    EncryptionDiffers = "encryption-differs", stays, "an API server lacks a key with which another one encrypts objects",
+        command "quorate explain encryption-differs",
+        [];
     NotJoined = "not-joined", may_pass, "a control-plane node of the cluster file is not a voter",
         command "quorate apply",
         [OUTAGE, &[NodeUnregistered, BalancerDiffers, SharingDiffers]];

@@ -172,16 +172,14 @@ pub(crate) fn free_for_etcd(facts: &HostFacts) -> Option<u64> {
 }
 
 /// Free space that a host needs to store a snapshot of a database of that size, in bytes.
-pub fn needed_for_snapshot(db_bytes: u64, disk_bytes: u64) -> u64 {
-    db_bytes.saturating_add(snapshot_reserve(db_bytes, disk_bytes))
+pub fn needed_for_snapshot(db_bytes: u64, eviction_bytes: u64) -> u64 {
+    db_bytes.saturating_add(snapshot_reserve(db_bytes, eviction_bytes))
 }
 
-/// Space that must stay free on a disk of that size after a snapshot, in bytes. This is a tenth, because the kubelet evicts pods below that, but at
-/// most what everything else may write meanwhile. A snapshot that takes less than 1 % of the free space is not what fills the disk: refusing it would
-/// only leave the cluster without a backup.
-pub fn snapshot_reserve(db_bytes: u64, disk_bytes: u64) -> u64 {
-    const RESERVE_MAX: u64 = 20 << 30;
-    (disk_bytes / 10)
+/// Space that must stay free after a snapshot, in bytes, if the kubelet evicts pods below `eviction_bytes`. A snapshot that takes less than 1 % of
+/// the free space is not what fills the disk: refusing it would only leave the cluster without a backup.
+pub fn snapshot_reserve(db_bytes: u64, eviction_bytes: u64) -> u64 {
+    eviction_bytes
         .min(db_bytes.saturating_mul(100))
-        .clamp(DISK_FREE_MIN, RESERVE_MAX)
+        .max(DISK_FREE_MIN)
 }

@@ -25,7 +25,7 @@ pub(super) fn judge(
         RestorePhase::Stopped => RestorePhase::Staged,
         RestorePhase::Installed => RestorePhase::Stopped,
         RestorePhase::Started => RestorePhase::Installed,
-        RestorePhase::Finished => RestorePhase::Started,
+        RestorePhase::Joining | RestorePhase::Finished => RestorePhase::Started,
     };
     continuable(seen, restore)?;
     for node in restore.nodes() {
@@ -33,6 +33,11 @@ pub(super) fn judge(
     }
     if phase == RestorePhase::Stopped {
         return still_the_newest(seen, restore);
+    }
+    for node in &restore.joining {
+        if fresh(seen, node)?.has_been_a_member()? {
+            has_completed(seen, node, restore, RestorePhase::Stopped)?;
+        }
     }
     for node in &restore.former {
         if has_control_plane(seen, node)? {

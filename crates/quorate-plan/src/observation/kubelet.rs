@@ -108,6 +108,23 @@ impl Kubelet {
         argument.or(field).as_deref() != Some("false")
     }
 
+    /// The free space below which this kubelet evicts pods, in bytes, if images and everything else are on one disk of that size.
+    pub fn eviction_bytes(&self, disk_bytes: u64) -> u64 {
+        const DEFAULT_PERCENT: u64 = 15;
+        let of_argument = self.arguments().values.remove("eviction-hard").map(|list| {
+            let pairs = list.split(',').filter_map(|pair| pair.split_once('<'));
+            pairs
+                .map(|(signal, value)| (signal.trim().to_owned(), value.to_owned()))
+                .collect()
+        });
+        let of_file = || serde_json::from_str(self.configuration.get("evictionHard")?).ok();
+        let limits: BTreeMap<String, String> = of_argument.or_else(of_file).unwrap_or_default();
+        let own = ["nodefs.available", "imagefs.available"]
+            .into_iter()
+            .filter_map(|signal| threshold_bytes(limits.get(signal)?, disk_bytes));
+        own.max().unwrap_or(disk_bytes / 100 * DEFAULT_PERCENT)
+    }
+
     /// All settings that should be the same for every kubelet of the cluster, by the names that users know.
     pub(crate) fn comparable(&self) -> BTreeMap<String, String> {
         let Arguments { values, others } = self.arguments();
@@ -142,9 +159,43 @@ fn is_default(name: &str, value: &Value) -> bool {
     }
 }
 
+/// A percentage of the disk, or a quantity such as `1.5Gi`.
+fn threshold_bytes(text: &str, disk_bytes: u64) -> Option<u64> {
+    let text = text.trim();
+    let number = text.trim_end_matches(|last: char| !last.is_ascii_digit());
+    let unit: u64 = match &text[number.len()..] {
+        // This turns the threshold off.
+        "%" if number == "100" => 0,
+        "%" => disk_bytes / 100,
+        "" => 1,
+        "Ki" => 1 << 10,
+        "Mi" => 1 << 20,
+        "Gi" => 1 << 30,
+        "k" => 1000,
+        "M" => 1_000_000,
+        "G" => 1_000_000_000,
+        _ => return None,
+    };
+    Some((number.parse::<f64>().ok()? * unit as f64) as u64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_eviction_threshold_is_the_highest_of_the_disk() {
+        let (mut kubelet, disk_bytes) = (Kubelet::default(), 100 << 30);
+        assert_eq!(kubelet.eviction_bytes(disk_bytes), 15 << 30);
+        kubelet.configuration.insert(
+            "evictionHard".into(),
+            r#"{"nodefs.available":"5%","imagefs.available":"1Gi"}"#.into(),
+        );
+        assert_eq!(kubelet.eviction_bytes(disk_bytes), 5 << 30);
+        kubelet.own =
+            Arguments::read(["--eviction-hard=memory.available<9Gi,nodefs.available<1.5Gi"]);
+        assert_eq!(kubelet.eviction_bytes(disk_bytes), 1536 << 20);
+    }
 
     #[test]
     fn arguments_in_all_forms() {

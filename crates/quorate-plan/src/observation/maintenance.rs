@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{HostFacts, Observation};
-use crate::{Missing, Seen, Spec, settings::Settings};
+use crate::{Missing, Seen, Spec, schedule::BackupSummary, settings::Settings};
 
 /// The state of a host's maintenance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -21,6 +21,9 @@ pub struct Maintenance {
     /// What Quorate has given to the components here.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
+    /// The backups that are left on a host without a schedule, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_backups: Vec<BackupSummary>,
 }
 
 impl Maintenance {

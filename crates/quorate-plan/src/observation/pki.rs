@@ -20,6 +20,9 @@ pub struct Pki {
     /// Components that started before the certificate in their kubeconfig was written. They read it only then.
     #[serde(default)]
     pub outdated: BTreeSet<String>,
+    /// Placeholders among the certificates: a restore has made their keys, and an external CA has yet to sign them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unsigned: BTreeSet<String>,
 }
 
 /// A leaf certificate.

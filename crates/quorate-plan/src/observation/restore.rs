@@ -2,13 +2,33 @@
 
 use super::{HostFacts, Observation};
 use crate::{
-    NodeName, Spec,
+    Goal, NodeName, Spec,
     restore::{Restore, RestorePhase, RestoreRecord},
-    schedule::BackupSchedule,
+    schedule::{BackupSchedule, BackupSummary},
     seen::Missing,
 };
 
 impl HostFacts {
+    /// Whether the host has any part of an etcd member or an API server.
+    pub(crate) fn has_been_a_member(&self) -> Result<bool, Missing> {
+        let (manifests, data) = (self.manifests.get()?, self.etcd_data.get()?);
+        Ok(manifests.contains_key("etcd")
+            || manifests.contains_key("kube-apiserver")
+            || data.wal
+            || data.marker.is_some())
+    }
+
+    /// The backups on the host, with or without a schedule.
+    ///
+    /// # Errors
+    /// [`Missing`] if they were not observed.
+    pub fn stored_backups(&self) -> Result<&[BackupSummary], Missing> {
+        Ok(match self.backups.get()? {
+            Some(own) => &own.stored,
+            None => &self.maintenance.get()?.kept_backups,
+        })
+    }
+
     /// The last phase of this restore that the host has completed. `None`: it has not begun.
     ///
     /// # Errors
@@ -33,6 +53,38 @@ impl Observation {
     pub fn reaches_kubelet_host(&self, node: &NodeName) -> bool {
         self.host(node).is_ok_and(|facts| {
             !matches!(facts.kubeconfigs.get(), Ok(files) if !files.contains_key("kubelet.conf"))
+        })
+    }
+
+    /// Whether a host has the lock of this restore, and no operation has taken the lock since.
+    pub fn has_lock_of(&self, wanted: &Restore) -> bool {
+        let locks = || {
+            let hosts = self.hosts.values();
+            hosts.filter_map(|host| host.get().ok()?.fencing.get().ok())
+        };
+        let highest = locks().map(|fencing| fencing.highest).max();
+        locks()
+            .filter_map(|fencing| fencing.claim.as_ref())
+            .filter(|claim| Some(claim.fence) == highest)
+            .any(|claim| {
+                matches!(&claim.intent.goal, Goal::Restore { restore, .. } if **restore == *wanted)
+            })
+    }
+
+    /// Whether all members of a restore are known to have completed this phase.
+    pub fn has_completed(&self, restore: &Restore, phase: RestorePhase) -> bool {
+        restore.nodes().all(|node| {
+            self.host(node)
+                .and_then(|facts| facts.phase_of(restore))
+                .is_ok_and(|own| own >= Some(phase))
+        })
+    }
+
+    /// Whether the host is a new one that a restore has only staged.
+    pub fn awaits_restore(&self, node: &NodeName) -> bool {
+        self.host(node).is_ok_and(|facts| {
+            matches!(facts.restore.get(), Ok(Some(record)) if record.phase == RestorePhase::Staged)
+                && facts.etcd_data.get().is_ok_and(|data| !data.wal)
         })
     }
 

@@ -2,7 +2,7 @@
 
 use super::{draft::Draft, preflight};
 use crate::{
-    Goal, Intent, NodeName, Observation, Planning,
+    Goal, Intent, NodeName, Observation, Planning, Refusal,
     schedule::BackupSchedule,
     state,
     step::{Reason, Step},
@@ -60,11 +60,20 @@ fn stage(
     schedule: Option<&BackupSchedule>,
     because: Reason,
 ) {
+    // This must not hold up a replacement or a restore.
+    if schedule.is_some()
+        && matches!(intent.goal, Goal::Converge | Goal::ScheduleBackups { .. })
+        && let Some(refusal) =
+            blocked_by_selinux(seen, node).filter(|refusal| !refusal.accepted(&intent.accepted))
+    {
+        draft.refuse(refusal);
+    }
     let state = state::BackupsScheduled {
         schedule: schedule.cloned(),
         binary: intent.binary.clone(),
         // A backup that fails during a join must not change the plan of that join.
         repairs: because == Reason::Asked,
+        kubernetes: None,
     };
     let step = Step::on_host(node, state.into(), because);
     draft.stage(
@@ -73,4 +82,46 @@ fn stage(
         None,
         vec![step],
     );
+}
+
+/// SELinux does not let systemd start a program below /var/lib. Where a backup has succeeded, the owner has allowed that.
+fn blocked_by_selinux(seen: &Observation, node: &NodeName) -> Option<Refusal> {
+    let facts = seen.host(node).ok()?;
+    let has_none = facts
+        .backups
+        .get()
+        .ok()?
+        .as_ref()
+        .is_none_or(|own| own.stored.is_empty());
+    (facts.machine.get().ok()?.enforces_selinux && has_none).then(|| Refusal::UnfitHost {
+  node: node.clone(),
+  expected: "SELinux that lets systemd start scheduled backups in /var/lib/quorate".into(),
+  seen: "enforcing: run `setenforce 0` there, and set `SELINUX=permissive` in /etc/selinux/config".into(),
+ })
+}
+
+/// Lets each node with a schedule take a backup, because upgraded nodes refuse those of an earlier minor version. `is_upgraded`: no node changes
+/// before that any more.
+pub(super) fn after_upgrade(
+    intent: &Intent,
+    seen: &Observation,
+    draft: &mut Draft,
+    is_upgraded: bool,
+) {
+    for node in intent.spec.control_plane.keys() {
+        let Ok(Some(own)) = seen.host(node).and_then(|facts| facts.backups.get()) else {
+            continue;
+        };
+        let state = state::BackupsScheduled {
+            schedule: Some(own.schedule.clone()),
+            binary: intent.binary.clone(),
+            repairs: false,
+            kubernetes: Some(intent.spec.kubernetes.clone()),
+        };
+        let mut steps = vec![Step::on_host(node, state.into(), Reason::BacksUp)];
+        if is_upgraded {
+            steps = draft.open(seen, steps);
+        }
+        draft.add(&format!("Back up the new version on {node}"), None, steps);
+    }
 }

@@ -178,6 +178,7 @@ mod tests {
                 flags: vec![flag.to_owned()],
                 mounts: Default::default(),
                 files: Default::default(),
+                encryption: None,
                 proxies: Default::default(),
             };
             assert_eq!(turned_off_by(&manifest).is_some(), is_off, "{flag}");

@@ -1,9 +1,13 @@
-//! Restores all control-plane nodes of the cluster file from one snapshot. Start at [`plan`].
+//! Restores the control plane from one snapshot. Start at [`plan`].
 //!
 //! Everything that can fail for lack of space, images or settings comes before the control plane stops. The plan needs neither etcd nor the API: the
-//! backup describes the cluster, and each host records its phase.
+//! backup describes the cluster, and each host records its phase. A recovery restores only its survivor in this way, and [`joins`] follows.
 
-use std::collections::BTreeSet;
+mod attempt;
+mod checks;
+mod joins;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     backups,
@@ -18,99 +22,14 @@ use crate::{
     change::Change,
     dry_run,
     guard::restore::{continuable, has_control_plane, is_off, unconfirmed},
-    image::minor_version,
+    kubeadm::Peer,
+    observation::HostFacts,
     refusal::RefusalCode,
     restore::{Restore, RestorePhase},
     seen::Missing,
     state::{self, HostState, Status},
     step::{Reason, Step},
 };
-
-impl Restore {
-    /// A new attempt to restore a backup on the control-plane nodes of the cluster file.
-    pub fn new(
-        intent: &Intent,
-        seen: &Observation,
-        backup: &BackupDescription,
-        now_s: u64,
-    ) -> Self {
-        let views = seen.etcd.values();
-        let listed: BTreeSet<NodeName> = views
-            .filter_map(|view| view.get().ok()?.as_ref())
-            .flat_map(|view| view.members.values())
-            .filter_map(|member| member.name.parse().ok())
-            .collect();
-        // The restore deletes the Nodes of former members. One that has left both etcd and Kubernetes since the backup needs no new confirmation.
-        let nodes = seen
-            .api()
-            .ok()
-            .flatten()
-            .and_then(|api| api.nodes.get().ok());
-        let has_left = |node: &NodeName| {
-            !listed.is_empty() && nodes.is_some_and(|nodes| !nodes.contains_key(node))
-        };
-        let mut former = backup.members.clone();
-        former.retain(|node| !has_left(node));
-        former.extend(listed);
-        former.extend(intent.removed_from_spec.keys().cloned());
-        let summary = &backup.summary;
-        let mut revision = Self::first_revision(summary.revision, summary.created_s, now_s);
-        for (_, record) in seen.restores() {
-            revision = revision.max(record.restore.revision + 1);
-            if record.is_unfinished() {
-                former.extend(record.restore.nodes().cloned());
-                former.extend(record.restore.former.iter().cloned());
-            }
-        }
-        former.retain(|node| intent.spec.machine(node).is_none());
-        Self {
-            snapshot: summary.snapshot_sha256.clone(),
-            revision,
-            members: intent.spec.peers(),
-            former,
-            recovers: false,
-        }
-    }
-
-    /// The latest restore that has interrupted a control-plane node of the cluster file and is not finished.
-    pub fn unfinished<'a>(intent: &Intent, seen: &'a Observation) -> Option<&'a Self> {
-        seen.restores()
-            .filter(|(node, _)| intent.spec.control_plane.contains_key(*node))
-            .filter(|(_, record)| record.is_unfinished())
-            .map(|(_, record)| &record.restore)
-            .max_by_key(|restore| restore.revision)
-    }
-
-    /// The last restore, if it had the control-plane nodes of the cluster file and all of them have finished it.
-    pub fn finished<'a>(intent: &Intent, seen: &'a Observation) -> Option<&'a Self> {
-        let finished: Vec<&Self> = seen
-            .restores()
-            .filter(|(node, _)| intent.spec.control_plane.contains_key(*node))
-            .filter(|(_, record)| record.phase == RestorePhase::Finished)
-            .map(|(_, record)| &record.restore)
-            .collect();
-        let first = *finished.first()?;
-        let is_whole = first.members == intent.spec.peers()
-            && finished.len() == first.members.len()
-            && finished.iter().all(|other| *other == first);
-        is_whole.then_some(first)
-    }
-
-    /// Whether a host has the lock of this restore, and no operation has taken the lock since.
-    pub fn has_lock(&self, seen: &Observation) -> bool {
-        let locks = || {
-            let hosts = seen.hosts.values();
-            hosts.filter_map(|host| host.get().ok()?.fencing.get().ok())
-        };
-        let highest = locks().map(|fencing| fencing.highest).max();
-        locks()
-            .filter_map(|fencing| fencing.claim.as_ref())
-            .filter(|claim| Some(claim.fence) == highest)
-            .any(|claim| {
-                matches!(&claim.intent.goal, Goal::Restore { restore, .. } if **restore == *self)
-            })
-    }
-}
 
 /// Refuses every other goal while a restore keeps a control-plane node stopped.
 pub(super) fn in_the_way(intent: &Intent, seen: &Observation) -> Option<Refusal> {
@@ -141,86 +60,64 @@ pub(super) fn plan(
         refused: preflight::held(intent, seen),
         ..Draft::default()
     };
-    draft
-        .refused
-        .extend(unconfirmed(seen, restore, &intent.accepted));
-    let planned =
-        Restoration::new(intent, seen, restore, backup).and_then(|plan| plan.draft(&mut draft));
+    let planned = match restore.is_joining(seen) {
+        true => joins::add(intent, seen, restore, backup, &mut draft),
+        false => of_members(intent, seen, restore, backup, &mut draft),
+    };
     if let Err(refusal) = planned {
         draft.refuse(refusal);
     }
     draft.finish()
 }
 
-/// Checks that the backup is of this cluster, and of the versions that its hosts run.
-fn fits(intent: &Intent, seen: &Observation, backup: &BackupDescription) -> Result<(), Refusal> {
-    let same = |what: &str, backup: &str, cluster: &str| match backup == cluster {
-        true => Ok(()),
-        false => Err(Refusal::BackupMismatch {
-            what: what.into(),
-            backup: quorate_base::escape::line(backup),
-            cluster: cluster.into(),
-        }),
-    };
-    let spec = &intent.spec;
-    same("name", backup.summary.cluster.as_str(), spec.name.as_str())?;
-    same(
-        "Kubernetes version",
-        &backup.kubeadm.kubernetes,
-        &spec.kubernetes,
-    )?;
-    if backup.precedes_conversion_to(spec) {
-        // Only the original host has the record with which `convert` continues on several nodes.
-        if spec.control_plane.len() > 1 && !has_original_host(intent, seen, backup)? {
-            let own = "several control-plane nodes, none of them on that host";
-            same("before a conversion", "one original host", own)?;
-        }
-    } else {
-        same(
-            "endpoint",
-            &backup.kubeadm.endpoint,
-            &spec.endpoint.to_string(),
-        )?;
-    }
-    let workers = spec.workers.keys().filter(|node| seen.host(node).is_ok());
-    for node in spec.control_plane.keys().chain(workers) {
-        let facts = seen.host(node)?;
-        let pki = facts.pki.get()?;
-        for (what, saved, own) in [
-            ("cluster CA", &backup.cluster_ca, &pki.cluster_ca),
-            (
-                "CAs and service account key",
-                &backup.authority,
-                &pki.authority,
-            ),
-        ] {
-            if let (Some(saved), Some(own)) = (saved, own) {
-                same(&format!("{what} on {node}"), saved, own)?;
-            }
-        }
-        for (name, own) in facts.manifests.get()? {
-            if let Some(saved) = backup.manifests.get(name)
-                && minor_version(&saved.image) != minor_version(&own.image)
-            {
-                same(&format!("{name} on {node}"), &saved.image, &own.image)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Whether the node that took this backup still runs the components that another tool installed, and so was not reinstalled.
-fn has_original_host(
+fn of_members(
     intent: &Intent,
     seen: &Observation,
+    restore: &Restore,
     backup: &BackupDescription,
-) -> Result<bool, Refusal> {
-    let node = &backup.summary.node;
-    if !intent.spec.control_plane.contains_key(node) {
-        return Ok(false);
+    draft: &mut Draft,
+) -> Result<(), Refusal> {
+    draft
+        .refused
+        .extend(unconfirmed(seen, restore, &intent.accepted));
+    checks::fits(intent, seen, backup)?;
+    if !seen
+        .restores()
+        .any(|(_, record)| record.restore == *restore && record.phase > RestorePhase::Staged)
+    {
+        let risks = checks::displaced(intent, seen, restore, backup)
+            .chain(checks::newer_workers(intent, seen));
+        draft
+            .refused
+            .extend(risks.filter(|risk| !risk.accepted(&intent.accepted)));
     }
-    let facts = seen.host(node)?;
-    Ok(facts.components.get()?.is_none() && facts.kubeconfigs.get()?.contains_key("kubelet.conf"))
+    // No node that joins later delays the API: this plan does not prepare it, and does not configure its load balancer.
+    let mut of_members = intent.clone();
+    of_members
+        .spec
+        .control_plane
+        .retain(|node, _| !restore.joining.contains(node));
+    let mut rejoining = Vec::new();
+    for node in &restore.joining {
+        let facts = seen.host(node)?;
+        if facts.has_been_a_member()? || facts.phase_of(restore)?.is_some() {
+            rejoining.extend(intent.spec.peer(node));
+        }
+    }
+    Restoration {
+        rejoining,
+        ..Restoration::new(&of_members, seen, restore, backup)?
+    }
+    .draft(draft)
+}
+
+/// Whether a host lacks a kubelet.conf or a static pod of the control plane.
+fn is_new(facts: &HostFacts) -> Result<bool, Missing> {
+    let manifests = facts.manifests.get()?;
+    Ok(!facts.kubeconfigs.get()?.contains_key("kubelet.conf")
+        || !dry_run::FILES
+            .iter()
+            .all(|name| manifests.contains_key(*name)))
 }
 
 /// Workers whose pods cannot write any more: their machines are off, as the provider reports or the operator confirms. The Node objects of the snapshot
@@ -246,8 +143,10 @@ struct Restoration<'a> {
     cluster: Convergence<'a>,
     restore: &'a Restore,
     backup: &'a BackupDescription,
-    /// Members whose hosts lack a kubelet.conf or a static pod of the control plane.
+    /// Members whose hosts are [new](is_new).
     new: BTreeSet<NodeName>,
+    /// Old members that stop now, and join again later.
+    rejoining: Vec<Peer>,
 }
 
 impl<'a> Restoration<'a> {
@@ -258,19 +157,12 @@ impl<'a> Restoration<'a> {
         backup: &'a BackupDescription,
     ) -> Result<Self, Refusal> {
         let spec = &intent.spec;
-        fits(intent, seen, backup)?;
         continuable(seen, restore)?;
         let mut new = BTreeSet::new();
         let mut to_prepare: BTreeSet<NodeName> = BTreeSet::new();
         for node in restore.nodes() {
             let facts = seen.host(node)?;
-            let manifests = facts.manifests.get()?;
-            let has_joined = facts.kubeconfigs.get()?.contains_key("kubelet.conf");
-            if !dry_run::FILES
-                .iter()
-                .all(|name| manifests.contains_key(*name))
-                || !has_joined
-            {
+            if is_new(facts)? {
                 new.insert(node.clone());
             }
             if new.contains(node) || !has_marker(intent, facts) {
@@ -293,6 +185,7 @@ impl<'a> Restoration<'a> {
             restore,
             backup,
             new,
+            rejoining: Vec::new(),
         })
     }
 
@@ -303,17 +196,28 @@ impl<'a> Restoration<'a> {
         draft.all_may_regress = !draft.planning_stages.is_empty();
         self.serve(draft)?;
         draft.all_may_regress = false;
-        self.finish(draft);
+        self.restart_workers(draft);
+        match self.restore.joining.is_empty() {
+            true => self.finish(draft),
+            false => {
+                let serves = state::RestoreFinished {
+                    awaits_joins: true,
+                    ..self.finished()
+                };
+                let steps = self.restore.nodes().map(|node| step(node, serves.clone()));
+                draft.stage(
+                    self.cluster.seen,
+                    "Let the other nodes join",
+                    None,
+                    steps.collect(),
+                );
+            }
+        }
         Ok(())
     }
 
     fn prepare(&self, draft: &mut Draft) -> Result<(), Refusal> {
-        let Convergence {
-            intent,
-            seen,
-            settings,
-            ..
-        } = &self.cluster;
+        let Convergence { intent, seen, .. } = &self.cluster;
         for refusal in preflight::refusals_of(intent, seen, |node| self.cluster.meant(node)) {
             // Lost data is the reason for a restore.
             if !matches!(refusal, Refusal::DataLost { .. }) {
@@ -328,41 +232,55 @@ impl<'a> Restoration<'a> {
         }
         self.cluster.machines(draft);
         self.cluster.hosts(draft);
-        let mut steps = Vec::new();
+        let unmarked = self.rejoining.iter().map(|peer| &peer.name).filter(|node| {
+            seen.host(node)
+                .is_ok_and(|facts| !has_marker(intent, facts))
+        });
+        let mut steps: Vec<Step> = unmarked
+            .map(|node| step(node, state::Prepared::marked(&intent.spec, node)))
+            .collect();
+        let (mut manifests, mut to_compare) = (BTreeMap::new(), Vec::new());
+        let is_reached = |step: &Step| matches!(step.status(seen), Status::Reached(_));
         for peer in &self.restore.members {
-            let (node, settings) = (|| peer.clone(), || settings.clone());
-            let staged = step(
-                &peer.name,
-                state::RestoreStaged {
-                    restore: self.restore.clone(),
-                    node: node(),
-                },
-            );
-            if !self.new.contains(&peer.name) {
+            let (node, facts) = (&peer.name, seen.host(&peer.name)?);
+            let own = manifests
+                .entry(node)
+                .or_insert(facts.manifests.get()?.clone());
+            let [staged, issued] = self.staged_and_issued(draft, peer);
+            if !self.new.contains(node) {
                 steps.push(staged);
                 continue;
             }
             let rendered = step(
-                &peer.name,
+                node,
                 state::ManifestsRendered {
-                    settings: settings(),
-                    node: node(),
+                    settings: self.cluster.settings.clone(),
+                    node: peer.clone(),
                 },
             );
-            // The files that the manifests name come from the backup.
-            let is_reached = |step: &Step| matches!(step.status(seen), Status::Reached(_));
-            if is_reached(&staged) && is_reached(&rendered) {
-                self.like_the_backup(&peer.name)?;
+            // The files that the manifests name come from the backup. With an external CA, kubeadm renders other flags, and only once all certificates are signed.
+            let pki = facts.pki.get()?;
+            let awaits_ca = self.backup.authority.is_none()
+                && pki.cluster_ca.is_some()
+                && (!is_reached(&issued) || !pki.unsigned.is_empty());
+            if !awaits_ca && is_reached(&staged) && is_reached(&rendered) {
+                for (name, manifest) in facts
+                    .rendered
+                    .get()?
+                    .iter()
+                    .flat_map(|dry_run| &dry_run.manifests)
+                {
+                    own.entry(name.clone()).or_insert_with(|| manifest.clone());
+                }
+                to_compare.push(node);
             }
-            let issued = step(
-                &peer.name,
-                state::Certificates {
-                    settings: settings(),
-                    node: node(),
-                },
-            );
-            steps.extend([rendered, staged, issued]);
+            steps.extend((!awaits_ca).then_some(rendered));
+            steps.extend([staged, issued]);
         }
+        checks::members_fit(&manifests, self.backup)?;
+        to_compare
+            .into_iter()
+            .try_for_each(|node| self.like_the_backup(node))?;
         draft.stage(
             seen,
             "Restore the snapshot beside the current data",
@@ -370,6 +288,35 @@ impl<'a> Restoration<'a> {
             steps,
         );
         Ok(())
+    }
+
+    /// The steps that give a new host the backup and its own certificates. Refuses while an external CA has to sign those.
+    fn staged_and_issued(&self, draft: &mut Draft, peer: &Peer) -> [Step; 2] {
+        let (on, seen) = (&peer.name, self.cluster.seen);
+        let staged = step(
+            on,
+            state::RestoreStaged {
+                restore: self.restore.clone(),
+                node: peer.clone(),
+            },
+        );
+        let issued = step(
+            on,
+            state::Certificates {
+                settings: self.cluster.settings.clone(),
+                node: peer.clone(),
+            },
+        );
+        if let Ok(pki) = seen.host(on).and_then(|facts| facts.pki.get())
+            && !pki.unsigned.is_empty()
+            && matches!(issued.status(seen), Status::Reached(_))
+        {
+            draft.refuse(Refusal::ExternalCa {
+                node: on.clone(),
+                keys: pki.missing.clone(),
+            });
+        }
+        [staged, issued]
     }
 
     /// A new node without the encryption flags of the old ones could not read a Secret.
@@ -393,7 +340,11 @@ impl<'a> Restoration<'a> {
         let (restore, settings) = (|| self.restore.clone(), || self.cluster.settings.clone());
         let change = |phase| Some(Change::restore(self.restore, phase));
 
-        let mut running: Vec<&NodeName> = self.restore.nodes().collect();
+        let mut running: Vec<&NodeName> = self
+            .restore
+            .nodes()
+            .chain(self.rejoining.iter().map(|peer| &peer.name))
+            .collect();
         for node in &self.restore.former {
             if has_control_plane(seen, node)? {
                 running.push(node);
@@ -410,7 +361,7 @@ impl<'a> Restoration<'a> {
         );
 
         let (mut installed, mut started) = (Vec::new(), Vec::new());
-        for peer in &self.restore.members {
+        for peer in self.restore.members.iter().chain(&self.rejoining) {
             let (on, node) = (&peer.name, || peer.clone());
             installed.push(step(
                 on,
@@ -420,6 +371,9 @@ impl<'a> Restoration<'a> {
                     node: node(),
                 },
             ));
+            if self.rejoining.contains(peer) {
+                continue;
+            }
             if self.new.contains(on) {
                 installed.push(step(
                     on,
@@ -459,7 +413,23 @@ impl<'a> Restoration<'a> {
         let first = nodes
             .first()
             .ok_or_else(|| Missing::not_looked("a control-plane node"))?;
-        cluster.serving(draft, &nodes);
+        // An API server does not become ready while etcd rejects writes.
+        let serving = self.restore.members.iter().flat_map(|peer| {
+            [
+                step(&peer.name, state::RestoreWritable {}),
+                cluster.host(
+                    &peer.name,
+                    state::Serving { node: peer.clone() }.into(),
+                    Reason::Ready,
+                ),
+            ]
+        });
+        draft.stage(
+            cluster.seen,
+            "Wait for the control plane",
+            None,
+            serving.collect(),
+        );
         draft.all_may_regress = !draft.planning_stages.is_empty();
         let mut steps = Vec::new();
         for peer in &self.restore.members {
@@ -480,22 +450,9 @@ impl<'a> Restoration<'a> {
         );
         cluster.backends(draft, first, &nodes);
         cluster.share(draft, &nodes);
-        // Members of the backup that have left since then get their Node objects back.
-        let gone: BTreeSet<&NodeName> = self
-            .restore
-            .former
-            .union(&self.backup.members)
-            .filter(|node| cluster.spec.machine(node).is_none())
-            .collect();
-        for &node in &gone {
-            let address = cluster.intent.machine(node).map(|machine| machine.address);
-            let leaving_node = LeavingNode::left(Some(node.clone()), address.into_iter().collect());
-            match cluster.seen.host(node) {
-                Ok(_) => cluster.clear_away(draft, first, &leaving_node),
-                Err(_) => cluster.clear_places(draft, first, &leaving_node),
-            }
-        }
-        let lost = lost_workers(cluster.intent, cluster.seen);
+        let gone = self.clear_former(draft, first, self.restore.joining.is_empty());
+        let mut lost = lost_workers(cluster.intent, cluster.seen);
+        lost.retain(|node| !self.restore.joining.contains(*node));
         let deleted = lost
             .difference(&gone)
             .map(|&node| step(first, state::NodeDeleted { node: node.clone() }));
@@ -508,30 +465,72 @@ impl<'a> Restoration<'a> {
         Ok(())
     }
 
-    fn finish(&self, draft: &mut Draft) {
+    /// Removes the control-plane nodes that the file no longer has from the cluster, and returns them. `resets`: also their hosts, if they respond.
+    fn clear_former(
+        &self,
+        draft: &mut Draft,
+        first: &NodeName,
+        resets: bool,
+    ) -> BTreeSet<&'a NodeName> {
+        let cluster = &self.cluster;
+        // Members of the backup that have left since then get their Node objects back.
+        let gone: BTreeSet<&NodeName> = self
+            .restore
+            .former
+            .union(&self.backup.members)
+            .filter(|node| {
+                cluster.spec.machine(node).is_none()
+                    && (resets || !self.restore.joining.contains(*node))
+            })
+            .collect();
+        for &node in &gone {
+            let address = cluster.intent.machine(node).map(|machine| machine.address);
+            let leaving_node = LeavingNode::left(Some(node.clone()), address.into_iter().collect());
+            match resets && cluster.seen.host(node).is_ok() {
+                true => cluster.clear_away(draft, first, &leaving_node),
+                false => cluster.clear_places(draft, first, &leaving_node),
+            }
+        }
+        gone
+    }
+
+    fn finished(&self) -> state::RestoreFinished {
+        state::RestoreFinished {
+            restore: self.restore.clone(),
+            restarts_kubelet: false,
+            awaits_joins: false,
+        }
+    }
+
+    fn restart_workers(&self, draft: &mut Draft) {
         let Convergence {
             intent, seen, spec, ..
         } = &self.cluster;
-        let finished = |node, restarts_kubelet| {
-            step(
-                node,
-                state::RestoreFinished {
-                    restore: self.restore.clone(),
-                    restarts_kubelet,
-                },
-            )
-        };
         // An unreachable worker must not keep the control plane down.
         let is_reachable =
             |node: &&NodeName| seen.host(node).is_ok_and(|facts| has_marker(intent, facts));
         let workers = spec.workers.keys().filter(is_reachable);
-        let workers = workers.map(|node| finished(node, true));
+        let workers = workers.map(|node| {
+            step(
+                node,
+                state::RestoreFinished {
+                    restarts_kubelet: true,
+                    ..self.finished()
+                },
+            )
+        });
         draft.stage(
             seen,
             "Restart the kubelets of the workers",
             None,
             workers.collect(),
         );
+    }
+
+    fn finish(&self, draft: &mut Draft) {
+        let Convergence {
+            intent, seen, spec, ..
+        } = &self.cluster;
         // Only nodes without a schedule take a backup now: on the others it would displace one from before the restore.
         let lacks_schedule = |node: &&NodeName| {
             matches!(
@@ -545,9 +544,22 @@ impl<'a> Restoration<'a> {
             seen,
             draft,
             schedule,
-            self.restore.nodes().filter(lacks_schedule),
+            spec.control_plane.keys().filter(lacks_schedule),
         );
-        let members = self.restore.nodes().map(|node| finished(node, false));
+        // The record of the survivor shows whether a recovery is finished, so it comes last.
+        let joined = spec
+            .peers()
+            .into_iter()
+            .filter(|peer| !self.restore.members.contains(peer));
+        draft.stage(
+            seen,
+            "Finish the joins",
+            None,
+            joined
+                .map(|peer| step(&peer.name, self.finished()))
+                .collect(),
+        );
+        let members = self.restore.nodes().map(|node| step(node, self.finished()));
         draft.stage(seen, "Finish the restore", None, members.collect());
     }
 }

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, num::NonZeroUsize};
 
 use super::{
+    backups,
     converge::Convergence,
     draft::Draft,
     peer_proxy::PeerProxy,
@@ -199,6 +200,9 @@ fn draft_upgrade(
         }
     }
     let finished = nodes().map(|node| asked(node, state::UpgradeFinished {}));
+    if !is_upgraded || finished.clone().any(|step| !roll.is_reached(&step)) {
+        backups::after_upgrade(intent, seen, draft, is_upgraded);
+    }
     draft.add(
         "Clean up",
         None,

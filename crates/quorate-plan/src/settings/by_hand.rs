@@ -91,6 +91,7 @@ mod tests {
             flags: flags.iter().map(ToString::to_string).collect(),
             mounts: mounts.iter().map(ToString::to_string).collect(),
             files: BTreeMap::new(),
+            encryption: None,
             proxies: BTreeMap::new(),
         };
         let (manifests, given) = ([(API_SERVER.to_owned(), manifest)], Component::default());

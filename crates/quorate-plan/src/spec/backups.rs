@@ -40,12 +40,12 @@ pub(super) fn check(findings: &mut Findings<'_>, keys: Backups) -> BackupSchedul
     }
     for At { value, span } in keys.recipients.into_iter().flat_map(|list| list.value) {
         // The operator's machine verifies the checksum.
-        match value.starts_with("age1") && value.bytes().all(|one| one.is_ascii_alphanumeric()) {
-            true => schedule.recipients.push(value),
-            false => wrong(
+        match BackupSchedule::recipient(&value) {
+            Some(recipient) => schedule.recipients.push(recipient),
+            None => wrong(
                 span,
                 "this is not an age recipient",
-                "expected a public key, `age1…`".into(),
+                "expected a public key, `age1…`, `ssh-ed25519 …` or `ssh-rsa …`".into(),
             ),
         }
     }

@@ -177,7 +177,7 @@ groups! {
         /// How many backups each node keeps: 1 to 200. Default: 5.
         #[schemars(range(min = 1, max = 200))]
         keep = "keep": optional At<u64>,
-        /// The age public keys, `age1…`, that can decrypt them. Default: those that the nodes use already, or else a key that Quorate creates on this
+        /// The public keys, `age1…`, `ssh-ed25519 …` or `ssh-rsa …`, whose private keys can decrypt them. Default: those that the nodes use already, or else a key that Quorate creates on this
         /// machine.
         recipients = "recipients": optional At<Vec<At<String>>>,
         /// The nodes also upload each backup here: `s3://BUCKET/PREFIX`, with `?region=REGION` and `&endpoint=URL` if needed.

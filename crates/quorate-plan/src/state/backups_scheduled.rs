@@ -14,10 +14,16 @@ pub struct BackupsScheduled {
     pub binary: String,
     /// The last backup also has to be recent and successful.
     pub repairs: bool,
+    /// The last backup also has to be of this Kubernetes version, unless it has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<String>,
 }
 
 impl EndState for BackupsScheduled {
     fn sentence(&self) -> String {
+        if let Some(version) = &self.kubernetes {
+            return format!("a scheduled backup of {version} is taken");
+        }
         match &self.schedule {
             Some(BackupSchedule {
                 every_hours, keep, ..
@@ -58,6 +64,12 @@ impl EndState for BackupsScheduled {
                     found.note("backup schedule", "this one", "another or a disabled one");
                 }
                 found.equal("binary for backups", &self.binary, &own.binary);
+                if let Some(version) = self.kubernetes.as_ref().filter(|_| own.failure.is_none()) {
+                    let newest = own.newest(facts.machine.get()?.clock_ms / 1000);
+                    if newest.is_none_or(|one| one.kubernetes != self.kubernetes) {
+                        found.note("the newest backup", format_args!("of {version}"), "older");
+                    }
+                }
                 if self.repairs
                     && let Some(fault) = own.fault(facts.machine.get()?.clock_ms)
                 {

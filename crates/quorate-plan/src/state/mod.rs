@@ -67,6 +67,7 @@ mod restore_installed;
 mod restore_staged;
 mod restore_started;
 mod restore_stopped;
+mod restore_writable;
 mod serving;
 mod serving_certificate;
 mod serving_certificate_restored;
@@ -309,6 +310,7 @@ macro_rules! host_states {
             shared_address_peer_removed::SharedAddressPeerRemoved = "sharedAddressPeerGone",
             shared_address_removed::SharedAddressRemoved = "sharedAddressGone",
             single_holder::SingleHolder = "singleHolder",
+            restore_writable::RestoreWritable = "restoreWritable",
             space_alarms_disarmed::SpaceAlarmsDisarmed = "spaceAlarmsDisarmed",
             tokens_deleted::TokensDeleted = "tokensGone",
             tuned::Tuned = "tuned",

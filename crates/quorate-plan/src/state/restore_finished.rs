@@ -15,12 +15,26 @@ pub struct RestoreFinished {
     pub restore: Restore,
     /// The kubelet ran during the restore. It only registers a Node that the backup lacks when it starts.
     pub restarts_kubelet: bool,
+    /// Only the first part of a recovery has ended: the other nodes have yet to join.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_joins: bool,
+}
+
+impl RestoreFinished {
+    /// The phase that the host records.
+    pub fn phase(&self) -> RestorePhase {
+        match self.awaits_joins {
+            true => RestorePhase::Joining,
+            false => RestorePhase::Finished,
+        }
+    }
 }
 
 impl EndState for RestoreFinished {
     fn sentence(&self) -> String {
         match self.restarts_kubelet {
             true => "kubelet has restarted".to_owned(),
+            false if self.awaits_joins => "the other nodes may join, in a second plan".to_owned(),
             false => "the restore is recorded as finished".to_owned(),
         }
     }
@@ -41,6 +55,6 @@ impl EndState for RestoreFinished {
     }
 
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
-        found.restore(seen.host(on)?, &self.restore, RestorePhase::Finished)
+        found.restore(seen.host(on)?, &self.restore, self.phase())
     }
 }

@@ -10,7 +10,8 @@ use crate::{
     restore::{Restore, RestorePhase},
 };
 
-/// etcd's data is the restored data, the previous data is beside it, and etcd has a manifest.
+/// etcd's data is the restored data, the previous data is beside it, and etcd has a manifest. A node that joins later has no data and no manifest
+/// of etcd instead, and its kubelet is disabled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestoreInstalled {
     /// The restore.
@@ -23,7 +24,10 @@ pub struct RestoreInstalled {
 
 impl EndState for RestoreInstalled {
     fn sentence(&self) -> String {
-        "etcd has the restored data; its previous data is archived".to_owned()
+        match self.restore.members.contains(&self.node) {
+            true => "etcd has the restored data; its previous data is archived".to_owned(),
+            false => "etcd's data is archived, so that the node can join again".to_owned(),
+        }
     }
 
     fn details(&self) -> Vec<String> {

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The host has restored the snapshot for its member into a folder beside etcd's data, and has the CAs and configuration files of the backup.
-/// Nothing that runs is changed.
+/// A node that joins later only has the files. Nothing that runs is changed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestoreStaged {
     /// The restore.
@@ -21,7 +21,10 @@ pub struct RestoreStaged {
 
 impl EndState for RestoreStaged {
     fn sentence(&self) -> String {
-        "the snapshot is restored into a new folder".to_owned()
+        match self.restore.members.contains(&self.node) {
+            true => "the snapshot is restored into a new folder".to_owned(),
+            false => "the host has the backup's keys and configuration files".to_owned(),
+        }
     }
 
     fn details(&self) -> Vec<String> {

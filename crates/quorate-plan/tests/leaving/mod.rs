@@ -419,6 +419,7 @@ fn a_joining_node_is_compared_before_it_is_added() {
             ],
             mounts: BTreeSet::new(),
             files: BTreeMap::new(),
+            encryption: None,
             proxies: BTreeMap::new(),
         };
         facts(&mut named, name).manifests =
@@ -432,6 +433,7 @@ fn a_joining_node_is_compared_before_it_is_added() {
         flags: vec!["--auto-compaction-mode=revision".into()],
         mounts: BTreeSet::new(),
         files: BTreeMap::new(),
+        encryption: None,
         proxies: BTreeMap::new(),
     };
     facts(&mut differing, "b").manifests =

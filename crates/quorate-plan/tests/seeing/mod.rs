@@ -145,6 +145,7 @@ fn manifest() -> Manifest {
         flags: Vec::new(),
         mounts: BTreeSet::new(),
         files: BTreeMap::new(),
+        encryption: None,
         proxies: BTreeMap::new(),
     }
 }

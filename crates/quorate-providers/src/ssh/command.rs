@@ -326,7 +326,8 @@ pub(crate) fn serve_script(hash: &str) -> String {
 
 /// Makes the binary with this hash send the host's backup, encrypted for these recipients. They must not need quoting.
 pub(crate) fn backup_script(hash: &str, recipients: &[String]) -> String {
-    node_script(hash, &format!("backup --to {}", recipients.join(" --to ")))
+    let quoted: Vec<String> = recipients.iter().map(|one| single_quoted(one)).collect();
+    node_script(hash, &format!("backup --to {}", quoted.join(" --to ")))
 }
 
 /// Makes the binary with this hash pull images. Their references must not need quoting.

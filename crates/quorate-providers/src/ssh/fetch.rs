@@ -66,11 +66,7 @@ impl Backups {
         progress: &mut dyn FnMut(String),
     ) -> Result<Receipt, SshFailure> {
         let recipients = (self.recipients)().map_err(|detail| SshFailure::Here { detail })?;
-        // The recipients become words of a shell script.
-        let plain = |one: &String| {
-            one.starts_with("age1") && one.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        };
-        if recipients.is_empty() || !recipients.iter().all(plain) {
+        if recipients.is_empty() {
             return Err(SshFailure::Here {
                 detail: "there is no age recipient to encrypt the backup for".into(),
             });

@@ -40,6 +40,12 @@ impl Effect for state::CertificatesRenewed {
 
 impl Effect for state::CertificatesInstalled {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        world
+            .machine_mut(node)
+            .disk
+            .pki
+            .unsigned
+            .retain(|file| !self.certificates.contains_key(file));
         let own = &mut world.machine_mut(node).disk.pki.certificates;
         for (file, signed) in self.certificates {
             let certificate = Certificate {

@@ -351,6 +351,11 @@ impl World {
                 digest: None,
             };
             disk.pki.certificates.insert(leaf.into(), certificate);
+            if quorate_plan::certificates::signable()
+                .any(|(file, ca)| file == leaf && disk.pki.missing.contains(ca.key))
+            {
+                disk.pki.unsigned.insert(leaf.into());
+            }
         }
         let local = format!("https://{}:6443", peer.address);
         for (name, server) in [

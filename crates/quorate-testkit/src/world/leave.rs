@@ -75,6 +75,7 @@ pub(super) fn etcd_manifest(
             .map(str::to_owned)
             .into(),
         files: BTreeMap::new(),
+        encryption: None,
         proxies: BTreeMap::new(),
     }
 }
@@ -100,6 +101,7 @@ pub(super) fn control_plane_manifests(
                 flags: with_settings(settings, name, flags),
                 mounts: BTreeSet::new(),
                 files: BTreeMap::new(),
+                encryption: None,
                 proxies: settings.proxies(peer),
             };
             if name == "kube-apiserver" {

@@ -1,9 +1,12 @@
 //! Backups of the simulated cluster, and the effects of the end states that restore them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_plan::{
     MemberId, NodeName,
-    backup::{BackupDescription, BackupSummary},
+    backup::{BackupDescription, BackupSummary, Layout, StoredMember},
     kubeadm::Peer,
+    observation::Pki,
     restore::{Restore, RestorePhase, RestoreRecord},
     schedule::ScheduledBackups,
     state::{self, initial_cluster},
@@ -11,7 +14,7 @@ use quorate_plan::{
 
 use super::{
     ClusterId, EtcdCluster, World,
-    act::{Applied, Effect, failed},
+    act::{Applied, Effect, failed, not_yet},
     etcd::{RaftMember, id_of},
     gate::Contents,
     kube::Kube,
@@ -25,6 +28,8 @@ pub struct Backup {
     /// Its description.
     pub description: BackupDescription,
     kube: Kube,
+    pki: Pki,
+    alarms: BTreeSet<(String, MemberId)>,
 }
 
 impl World {
@@ -37,7 +42,43 @@ impl World {
         let disk = &machine.disk;
         let data = disk.etcd.as_ref().expect("etcd data");
         let cluster = &self.clusters[&data.cluster];
-        let names = cluster.members.values().map(|member| member.name.parse());
+        let members: BTreeMap<NodeName, StoredMember> = cluster
+            .members
+            .values()
+            .filter_map(|member| {
+                let address = member
+                    .peer_url
+                    .trim_start_matches("https://")
+                    .trim_end_matches(":2380")
+                    .parse()
+                    .ok();
+                Some((
+                    member.name.parse().ok()?,
+                    StoredMember {
+                        address,
+                        is_learner: member.learner,
+                    },
+                ))
+            })
+            .collect();
+        let workers = cluster
+            .kube
+            .nodes
+            .keys()
+            .filter(|node| !members.contains_key(*node));
+        let layout = Layout {
+            workers: workers
+                .filter_map(|node| Some((node.clone(), self.machines.get(node)?.address)))
+                .collect(),
+            members: members.clone(),
+            addons: [Layout::FLANNEL, Layout::KUBE_PROXY]
+                .into_iter()
+                .filter(|name| cluster.kube.workloads.contains(*name))
+                .map(str::to_owned)
+                .collect(),
+            has_bundle: true,
+            ..Layout::default()
+        };
         let description = BackupDescription {
             summary: BackupSummary {
                 cluster: disk.mark.clone().expect("an ownership marker").cluster,
@@ -47,19 +88,40 @@ impl World {
                 keys: cluster.kube.nodes.len() as u64,
                 snapshot_bytes: 4128,
                 snapshot_sha256: format!("{:08x}", self.backups.len()).repeat(8),
+                recipients: disk
+                    .backups
+                    .iter()
+                    .flat_map(|own| own.schedule.recipients.clone())
+                    .collect(),
+                kubernetes: None,
+                upgrading_to: None,
             },
             kubeadm: cluster.kube.kubeadm.clone().expect("kubeadm-config"),
             etcd_version: machine.hardware.etcd_version.clone(),
-            members: names.flatten().collect(),
-            authority: disk.pki.authority.clone(),
+            members: members.into_keys().collect(),
+            layout: Some(layout),
+            lacks_kubeadm_config: false,
+            alarms: cluster
+                .alarms
+                .iter()
+                .map(|(kind, _)| kind.clone())
+                .collect(),
+            authority: disk
+                .pki
+                .authority
+                .clone()
+                .filter(|_| disk.pki.missing.is_empty()),
             cluster_ca: disk.pki.cluster_ca.clone(),
             addresses: [machine.address].into(),
             manifests: disk.manifests.clone(),
             settings: disk.maintenance.settings.clone(),
             images: disk.images.clone(),
             schedule: disk.backups.as_ref().map(|own| own.schedule.clone()),
-        };
+        }
+        .with_versions();
         let backup = Backup {
+            pki: disk.pki.clone(),
+            alarms: cluster.alarms.clone(),
             description: description.clone(),
             kube: cluster.kube.clone(),
         };
@@ -88,7 +150,10 @@ impl World {
 impl Effect for state::BackupsScheduled {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         let Some(schedule) = self.schedule else {
-            world.machine_mut(node).disk.backups = None;
+            let disk = &mut world.machine_mut(node).disk;
+            disk.maintenance
+                .kept_backups
+                .extend(disk.backups.take().into_iter().flat_map(|own| own.stored));
             return Ok(());
         };
         world.own_kube(node)?;
@@ -97,6 +162,8 @@ impl Effect for state::BackupsScheduled {
         own.stored.push(world.take_backup(node).summary);
         own.stored
             .extend(before.into_iter().flat_map(|before| before.stored));
+        own.stored
+            .append(&mut world.machine_mut(node).disk.maintenance.kept_backups);
         own.stored.truncate(own.schedule.keep.get().into());
         world.machine_mut(node).disk.backups = Some(own);
         Ok(())
@@ -107,11 +174,12 @@ impl Effect for state::RestoreStaged {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         let backup = world.backups.get(&self.restore.snapshot);
         let backup = backup.ok_or_else(|| failed("there is no such backup"))?;
-        let description = backup.description.clone();
+        let saved = backup.pki.clone();
         let disk = &mut world.machine_mut(node).disk;
         if disk.pki.authority.is_none() {
-            disk.pki.authority = description.authority;
-            disk.pki.cluster_ca = description.cluster_ca;
+            disk.pki.authority = saved.authority;
+            disk.pki.missing = saved.missing;
+            disk.pki.cluster_ca = saved.cluster_ca;
         }
         let blocks = disk
             .restore
@@ -140,6 +208,13 @@ impl Effect for state::RestoreInstalled {
         for (_, old) in world.clusters.iter_mut().filter(|(old, _)| **old != id) {
             old.served = false;
         }
+        if !restore.members.contains(&self.node) {
+            let disk = &mut world.machine_mut(node).disk;
+            disk.archived.extend(disk.etcd.take());
+            disk.manifests.remove("etcd");
+            disk.marker = None;
+            return world.record(node, restore, RestorePhase::Installed, false);
+        }
         let members = restore.members.iter().map(|peer| {
             let voter = RaftMember {
                 name: peer.name.to_string(),
@@ -154,6 +229,7 @@ impl Effect for state::RestoreInstalled {
         let cluster = world.clusters.entry(id).or_insert_with(|| EtcdCluster {
             members: members.collect(),
             kube: world.backups[&restore.snapshot].kube.clone(),
+            alarms: world.backups[&restore.snapshot].alarms.clone(),
             ..EtcdCluster::default()
         });
         let own = member(&self.node);
@@ -194,6 +270,20 @@ impl Effect for state::RestoreStarted {
 
 impl Effect for state::RestoreFinished {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
-        world.record(node, self.restore, RestorePhase::Finished, false)
+        let phase = self.phase();
+        world.record(node, self.restore, phase, false)
+    }
+}
+
+impl Effect for state::RestoreWritable {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let (id, own) = world
+            .participant(node)
+            .ok_or_else(|| not_yet("etcd does not run"))?;
+        let cluster = world.clusters.get_mut(&id).expect("it has a member");
+        cluster.alarms.retain(|(kind, member)| {
+            cluster.members.contains_key(member) && (*member != own || kind != "NOSPACE")
+        });
+        Ok(())
     }
 }

@@ -48,7 +48,10 @@ fn restoring(world: &World, mut intent: Intent, backup: &BackupDescription) -> (
 }
 
 async fn completes(shared: &Shared, intent: &Intent, case: &str) {
-    let run = apply(shared, intent, operator(9), Script::none()).await;
+    let mut run = apply(shared, intent, operator(9), Script::none()).await;
+    if run.verdict == Some(Verdict::More) {
+        run = apply(shared, intent, operator(10), Script::none()).await;
+    }
     assert_eq!(run.verdict, Some(Verdict::Done), "{case}: {}", run.text());
     shared.rest().await;
     let world = shared.world();
@@ -153,6 +156,81 @@ async fn a_kill_and_a_power_failure_at_every_effect() {
                 break;
             }
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_is_killed_and_loses_power_at_every_effect() {
+    let three = Cluster {
+        workers: 1,
+        local: false,
+        shared: true,
+        balancers: 0,
+        ..Cluster::default()
+    };
+    let five = Cluster {
+        control_plane_nodes: 5,
+        workers: 0,
+        local: false,
+        ..Cluster::default()
+    };
+    for (cluster, lost) in [
+        (three, &["cp-2", "cp-3"][..]),
+        (five, &["cp-2", "cp-4", "cp-5"]),
+    ] {
+        let (mut world, backup) = backed_up(cluster).await;
+        lost.iter().for_each(|name| world.lose_disk(&node(name)));
+        world.settle();
+        let mut intent = cluster.intent();
+        let restore = Restore::recovery(
+            &intent,
+            &world.observe(&intent),
+            &backup,
+            world.now_ms / 1000,
+        );
+        intent.goal = Goal::Restore {
+            restore: restore.into(),
+            backup: backup.into(),
+        };
+        for end in [Verdict::More, Verdict::Done] {
+            for effect in 1.. {
+                let (case, shared) = (
+                    format!("without {lost:?}, until {end:?}, effect {effect}"),
+                    Shared::new(world.clone()),
+                );
+                let run = apply(
+                    &shared,
+                    &intent,
+                    operator(2),
+                    Script::at(effect, Fault::KillAfter),
+                )
+                .await;
+                if let Some(verdict) = &run.verdict {
+                    assert!(*verdict == end && effect > 9, "{case}: {}", run.text());
+                    world = shared.world();
+                    break;
+                }
+                shared.rest().await;
+                shared.change(|world| {
+                    for (name, ..) in intent.machines() {
+                        world.power_off(name);
+                        world.power_on(name);
+                    }
+                });
+                shared.rest().await;
+                completes(&shared, &intent, &case).await;
+            }
+            assert!(world.machine(&node("cp-1")).serves("kube-apiserver"));
+            assert_eq!(
+                world.machine(&node("cp-2")).disk.mark.is_some(),
+                end == Verdict::Done,
+                "the API is back before a new host is prepared"
+            );
+        }
+        assert_eq!(
+            world.machine(&node("cp-3")).disk.archived.len(),
+            usize::from(!lost.contains(&"cp-3"))
+        );
     }
 }
 

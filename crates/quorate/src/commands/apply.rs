@@ -6,7 +6,11 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_plan::{Goal, Plan};
 
-use super::{backup::by_default, operation, plan::refused};
+use super::{
+    backup::{by_default, recipients},
+    operation,
+    plan::refused,
+};
 use crate::{
     args::{AcceptArgument, FileArgument},
     console::{Console, Style},
@@ -51,13 +55,16 @@ pub async fn run(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     console.can_confirm(arguments.yes, "apply", "quorate plan")?;
-    let saved = arguments.plan.as_deref().map(SavedPlan::read).transpose()?;
-    let (mut cluster, mut intent) = match &saved {
-        Some(saved) => (saved.cluster(reach.directories()?)?, saved.intent.clone()),
+    let mut saved = arguments.plan.as_deref().map(SavedPlan::read).transpose()?;
+    let (mut cluster, mut intent) = match &mut saved {
+        Some(saved) => {
+            let cluster = saved.cluster(reach.directories()?)?;
+            *saved = recipients::fill_in(saved, &cluster, console)?;
+            (cluster, saved.intent.clone())
+        }
         None => {
             let cluster = reach.cluster_file(&arguments.file.file, console)?;
             cluster.say_warnings(console);
-            super::backup::prepare_own_key(&cluster, console)?;
             let accepted = &arguments.accept.accept;
             let mut intent = wanted(&cluster, Goal::Converge, accepted, reach).await?;
             crate::known::add_removed_workers(&cluster, &mut intent)?;
@@ -65,7 +72,7 @@ pub async fn run(
         }
     };
     let world = reach.world(&cluster, &intent).await?;
-    let planned = by_default::plan(&mut cluster, &mut intent, &world, console).await?;
+    let planned = by_default::plan(&mut cluster, &mut intent, &world, false, console).await?;
     if let Some(saved) = &saved
         && refused(&planned.planning).is_none()
     {

@@ -2,24 +2,21 @@
 
 mod bucket;
 pub(super) mod by_default;
+pub(super) mod cluster_file;
 pub(super) mod create;
+mod fetch;
 pub(super) mod open;
+mod places;
+pub(super) mod recipients;
 mod schedule;
 mod stored;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use quorate_backup::{keys, store::Store};
-use quorate_plan::{Ensure, HostState, Intent, Plan};
+use quorate_backup::store::Store;
 
-use crate::{
-    cluster::{self, ClusterFile},
-    console::Console,
-    exit::Exit,
-    failure::Failure,
-    reach::Reach,
-};
+use crate::{cluster::ClusterFile, console::Console, exit::Exit, failure::Failure, reach::Reach};
 
 /// Take, schedule, list and check encrypted backups of the control plane.
 #[derive(Debug, Subcommand)]
@@ -34,13 +31,13 @@ Examples:
 pub enum Command {
     /// Take a backup and save it on this machine. With --s3, also upload it.
     ///
-    /// The node first restores the snapshot into a temporary etcd and compares the hash of its keys. The cluster is not interrupted.
+    /// The node first restores the snapshot into a temporary etcd and compares the number of its keys. The cluster is not interrupted.
     Create(create::CreateArguments),
     /// Let the control-plane nodes take and keep backups. Options that you leave out keep their values.
     Schedule(schedule::Arguments),
-    /// Copy a backup to this machine: from a control-plane node, or from the bucket of --s3.
-    Fetch(create::FetchArguments),
-    /// List the backups on this machine, on the control-plane nodes and in the bucket of --s3, newest first.
+    /// Copy a backup to this machine: from a control-plane node or the cluster file's bucket, or only from the bucket of --s3. Then verify it with your key.
+    Fetch(fetch::Arguments),
+    /// List the backups on this machine, on the control-plane nodes and in the bucket of the cluster file or of --s3, newest first.
     List(stored::ListArguments),
     /// Delete old backups on this machine, or in the bucket of --s3. A damaged backup never displaces an intact one.
     Prune(stored::PruneArguments),
@@ -64,7 +61,7 @@ pub async fn run(
     match command {
         Command::Create(arguments) => create::create(arguments, console, reach).await,
         Command::Schedule(arguments) => schedule::run(arguments, console, reach).await,
-        Command::Fetch(arguments) => create::fetch(arguments, console, reach).await,
+        Command::Fetch(arguments) => fetch::run(arguments, console, reach).await,
         Command::List(arguments) => stored::list(arguments, console, reach).await,
         Command::Prune(arguments) => stored::prune(arguments, console, reach).await,
         Command::Verify(arguments) => open::verify(arguments, console, reach).await,
@@ -88,90 +85,6 @@ impl DirectoryArgument {
             cluster: cluster.spec.name.clone(),
         }
     }
-}
-
-/// Who can decrypt a backup.
-#[derive(Debug, Args)]
-pub(super) struct RecipientArgument {
-    /// Encrypt for this age recipient, `age1…`. May be repeated. Default: those of the cluster file, or an identity that Quorate creates once on this machine.
-    #[arg(long, value_name = "RECIPIENT")]
-    recipient: Vec<String>,
-}
-
-impl RecipientArgument {
-    pub(super) fn recipients(
-        &self,
-        cluster: &ClusterFile,
-        console: &mut Console,
-    ) -> Result<Vec<String>, Failure> {
-        for recipient in &self.recipient {
-            keys::recipient(recipient).map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-        }
-        if !self.recipient.is_empty() {
-            return Ok(self.recipient.clone());
-        }
-        match cluster.file_recipients() {
-            [] => own_key(cluster, console),
-            named => Ok(named.to_vec()),
-        }
-    }
-}
-
-/// The recipients of the operator's key. Creates the key if there is none, and warns then.
-pub(super) fn own_key(
-    cluster: &ClusterFile,
-    console: &mut Console,
-) -> Result<Vec<String>, Failure> {
-    let path = cluster.directories.backup_identity();
-    let is_new = !path.exists();
-    let own = cluster::own_identity(&cluster.directories)
-        .map_err(|error| Failure::new(Exit::Unexpected, error))?;
-    if is_new {
-        console.warn(format!(
-            "created the key `{}`. Copy it to another machine: no backup can be opened without it",
-            path.display()
-        ));
-    }
-    Ok(own)
-}
-
-/// Creates the operator's key if the schedule in the cluster file may need it. A plan names the recipients, so this comes before planning.
-pub(super) fn prepare_own_key(cluster: &ClusterFile, console: &mut Console) -> Result<(), Failure> {
-    if cluster.schedules_without_recipients() {
-        own_key(cluster, console)?;
-    }
-    Ok(())
-}
-
-/// Names the operator's key if the plan schedules backups for it.
-///
-/// # Errors
-/// If this machine lacks that key, because another one saved the plan. That machine may be gone, and the key with it.
-pub(super) fn confirm_own_key(
-    plan: &Plan,
-    intent: &Intent,
-    cluster: &ClusterFile,
-    console: &mut Console,
-) -> Result<(), Failure> {
-    let uses_it = plan.steps().any(|step| {
-        matches!(&step.ensure, Ensure::Host(HostState::BackupsScheduled(state))
-            if state.schedule.as_ref().is_some_and(|one| one.recipients == intent.own_recipients))
-    });
-    if !uses_it {
-        return Ok(());
-    }
-    let path = cluster.directories.backup_identity();
-    if cluster.own_recipients()? != intent.own_recipients {
-        return Err(Failure::usage("the plan encrypts backups for a key that this machine does not have").hint(format!(
-            "copy the key from the machine that saved the plan to `{}`, or name your own in `backups.recipients` and plan again",
-            path.display()
-        )));
-    }
-    console.warn(format!(
-        "backups are encrypted for the key `{}`. Keep a copy on another machine",
-        path.display()
-    ));
-    Ok(())
 }
 
 /// The error for a directory of backups.

@@ -209,6 +209,7 @@ mod tests {
         ClusterFile {
             default_backups: false,
             restore: Default::default(),
+            new_key: Default::default(),
             path: "/c/cluster.yaml".into(),
             spec,
             warnings: Vec::new(),

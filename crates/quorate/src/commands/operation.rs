@@ -14,7 +14,10 @@ use quorate_plan::{
 };
 
 use super::{
-    backup::by_default,
+    backup::{
+        by_default,
+        recipients::{self, Access},
+    },
     bundle::check_components,
     plan::{refused, say_changes_here, say_rest, say_to_register},
 };
@@ -98,6 +101,12 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         console.say(format!("{prefix}{text}"));
         return known::forget_reset(cluster, intent, &seen, console);
     }
+    if let Goal::RenewCertificates { signed, .. } = &intent.goal
+        && signed.keys().any(|node| seen.awaits_restore(node))
+    {
+        console.say("The certificates are installed. Next: run the refused `quorate restore` or `quorate recover` again");
+        return Ok(());
+    }
     if may_improve {
         let mut report = |reason: &str| say_reason(reason, console);
         let settled = settle(world, intent, &mut report);
@@ -175,6 +184,9 @@ fn say_health(
     seen: &Observation,
     console: &mut Console,
 ) -> Result<(), Failure> {
+    if let Some(access) = Access::of(cluster, seen) {
+        access.warn(cluster, console);
+    }
     let judged = assess(intent, seen);
     let paint = console.paint_out();
     console.data(&assessment::verdict(intent, seen, &judged, paint))?;
@@ -216,7 +228,6 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
             console.say(format!("\n{}: {size}", name(intent, console)));
             say_changes_here(plan, cluster, console, self.reach).await?;
             say_to_register(plan, &intent.spec, console);
-            super::backup::confirm_own_key(plan, intent, cluster, console)?;
         }
         say_rest(planning, console);
         if let Some(failure) = refused(planning) {
@@ -228,7 +239,7 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
             return Ok(());
         }
         let (question, word) = match &intent.goal {
-            Goal::Restore { restore, backup } if !changed => {
+            Goal::Restore { restore, backup } if !changed && !restore.is_joining(seen) => {
                 console.warn(show::backup::loss(restore, &backup.summary));
                 ("Replace the cluster's data", intent.spec.name.as_str())
             }
@@ -241,6 +252,7 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
             }));
         }
         check_components(cluster, plan, console)?;
+        recipients::confirm(plan, intent, cluster, console)?;
         by_default::begin(cluster, intent, seen)?;
         known::remember(cluster, intent)
     }

@@ -76,11 +76,10 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let mut cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.say_warnings(console);
-    super::backup::prepare_own_key(&cluster, console)?;
     let mut intent = wanted(&cluster, Goal::Converge, &arguments.accept.accept, reach).await?;
     crate::known::add_removed_workers(&cluster, &mut intent)?;
     let world = reach.world(&cluster, &intent).await?;
-    let planned = by_default::plan(&mut cluster, &mut intent, &world, console).await?;
+    let planned = by_default::plan(&mut cluster, &mut intent, &world, true, console).await?;
     show(&cluster, &intent, &planned, &arguments.how, console, reach).await
 }
 

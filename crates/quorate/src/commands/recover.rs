@@ -1,23 +1,27 @@
 //! `quorate recover`: rebuilds a cluster that has lost its quorum for good. It takes a backup of every survivor, and restores the newest one.
 
 use clap::Args;
-use quorate_backup::store::{Record, Store};
+use quorate_backup::{
+    keys::Identities,
+    store::{Record, Store},
+};
 use quorate_exec::observe;
 use quorate_plan::{
-    Goal, Intent, NodeName, Observation, Quorum, quorum::needed, restore::Restore,
-    wire::BackupSource,
+    Goal, Intent, NodeName, Observation, Quorum, backup::BackupDescription, quorum::needed,
+    restore::Restore, wire::BackupSource,
 };
 
 use super::{
     backup::{
         DirectoryArgument, create,
         open::{Encrypted, IdentityArgument},
-        own_key, unusable,
+        recipients, unusable,
     },
-    restore::all_respond,
+    restore::{all_respond, say_what_follows},
     verb,
 };
 use crate::{
+    cluster::ClusterFile,
     console::Console,
     exit::Exit,
     failure::Failure,
@@ -28,7 +32,8 @@ use crate::{
 /// Rebuild the control plane from a surviving node, after most nodes are lost for good.
 ///
 /// First reinstall the lost hosts, or put new ones in their place in the cluster file. Quorate saves the data of every survivor on this machine, also with
-/// --plan-only, and restores the newest on all control-plane nodes. Shows the plan and asks for the cluster's name.
+/// --plan-only, and starts the newest one alone. The other nodes then join it while the API serves. Shows both plans, and asks for the cluster's
+/// name.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
@@ -39,6 +44,8 @@ pub struct Arguments {
     /// Only use the data of this survivor, if that of another one is damaged.
     #[arg(long, value_name = "NODE")]
     from: Option<NodeName>,
+    #[command(flatten)]
+    identity: IdentityArgument,
     #[command(flatten)]
     directory: DirectoryArgument,
     #[command(flatten)]
@@ -61,13 +68,17 @@ pub async fn run(
     let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
+    cluster.hint_at_trust(&seen, console);
     let has_quorum = matches!(Quorum::of(&seen), Ok(Some(_)));
     let recovered = Restore::finished(&intent, &seen).filter(|one| one.recovers && has_quorum);
     let unfinished = Restore::unfinished(&intent, &seen)
-        .or(recovered.filter(|one| one.has_lock(&seen)))
-        .filter(|one| has_to_continue(one, &seen));
-    let record = match unfinished {
-        Some(unfinished) => of_unfinished(unfinished, &intent, &store)?,
+        .or(recovered.filter(|one| seen.has_lock_of(one)))
+        .filter(|one| has_to_continue(one, &seen, has_quorum));
+    let (record, identities) = match unfinished {
+        Some(unfinished) => (
+            of_unfinished(unfinished, &intent, &seen, &store)?,
+            arguments.identity.key(reach)?.unlock(console)?,
+        ),
         None if has_quorum => {
             console.say("etcd has a quorum: nothing needs recovery. `quorate replace` exchanges a single lost node.");
             if recovered.is_none() {
@@ -79,11 +90,14 @@ pub async fn run(
         }
         None => {
             let mut copies = Vec::new();
-            for node in survivors(&intent, &seen, arguments.from.as_ref())? {
-                // This command opens the copy again, and the keys that the file names may not be at hand.
-                let mut recipients = own_key(&cluster, console)?;
-                recipients.extend_from_slice(cluster.file_recipients());
-                let source = BackupSource::DataDirectory { recipients };
+            let survivors = survivors(&intent, &seen, arguments.from.as_ref())?;
+            let identities = identities(arguments, &cluster, console, reach)?;
+            let recipients =
+                recipients::of_backup(&identities.recipients(), &cluster, &seen, console)?;
+            for node in survivors {
+                let source = BackupSource::DataDirectory {
+                    recipients: recipients.clone(),
+                };
                 let copy = create::get(&world.hosts, node, source, &store, console, reach).await?;
                 let path = store.path(&copy.summary);
                 console.say(format!(
@@ -93,23 +107,23 @@ pub async fn run(
                 ));
                 copies.push(copy);
             }
-            copies
-                .into_iter()
-                .max_by_key(|copy| copy.summary.revision)
-                .expect("there is a survivor")
+            let is_in_file = |node| intent.spec.control_plane.contains_key(node);
+            let newest = copies
+                .iter()
+                .max_by_key(|copy| (copy.summary.revision, is_in_file(&copy.summary.node)));
+            (newest.expect("there is a survivor").clone(), identities)
         }
     };
+    let (backup, source) =
+        Encrypted::with(&store.path(&record.summary), identities)?.for_restore()?;
+    if unfinished.is_none() && arguments.from.is_none() {
+        has_lost_its_majority(&intent, &seen, &backup)?;
+    }
     all_respond(&intent, &seen)?;
-    let (backup, source) = Encrypted::new(
-        &store.path(&record.summary),
-        &IdentityArgument::default(),
-        reach,
-    )?
-    .for_restore()?;
-    let restore = unfinished.cloned().unwrap_or_else(|| Restore {
-        recovers: true,
-        ..Restore::new(&intent, &seen, &backup, reach.now_s())
-    });
+    say_what_follows(&backup, console);
+    let restore = unfinished
+        .cloned()
+        .unwrap_or_else(|| Restore::recovery(&intent, &seen, &backup, reach.now_s()));
     cluster.restore.get_or_init(|| source);
     let goal = Goal::Restore {
         restore: Box::new(restore),
@@ -120,8 +134,24 @@ pub async fn run(
     verb::run(verb, &cluster, &intent, &world, console, reach).await
 }
 
+/// The key for the saved data. This command opens that again, and the keys of the schedule may not be at hand.
+fn identities(
+    arguments: &Arguments,
+    cluster: &ClusterFile,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<Identities, Failure> {
+    let mut key = arguments.identity.key(reach)?;
+    if !key.exists() {
+        recipients::own(cluster, false, console)?;
+        recipients::save_new_key(cluster, console)?;
+        key = arguments.identity.key(reach)?;
+    }
+    key.unlock(console)
+}
+
 /// A restore that was abandoned after its members had started is history: the survivors have newer data than its backup.
-fn has_to_continue(restore: &Restore, seen: &Observation) -> bool {
+fn has_to_continue(restore: &Restore, seen: &Observation, has_quorum: bool) -> bool {
     let records = || {
         seen.restores().filter(|(node, record)| {
             record.restore == *restore && restore.nodes().any(|member| member == *node)
@@ -129,7 +159,11 @@ fn has_to_continue(restore: &Restore, seen: &Observation) -> bool {
     };
     let is_whole =
         records().filter(|(node, _)| has_data(seen, node)).count() == restore.members.len();
-    records().any(|(_, record)| record.blocks_kubelet) || (restore.recovers && is_whole)
+    // Once others may have joined the survivor, a lost quorum is a new disaster.
+    let has_same_members =
+        restore.joining.is_empty() || (seen.has_lock_of(restore) && !restore.is_joining(seen));
+    records().any(|(_, record)| record.blocks_kubelet)
+        || (restore.recovers && is_whole && (has_quorum || has_same_members))
 }
 
 fn has_data(seen: &Observation, node: &NodeName) -> bool {
@@ -139,18 +173,27 @@ fn has_data(seen: &Observation, node: &NodeName) -> bool {
 }
 
 /// The backup with which an interrupted recovery continues.
-fn of_unfinished(restore: &Restore, intent: &Intent, store: &Store) -> Result<Record, Failure> {
+fn of_unfinished(
+    restore: &Restore,
+    intent: &Intent,
+    seen: &Observation,
+    store: &Store,
+) -> Result<Record, Failure> {
     let mut records = store.list().map_err(unusable(store))?.into_iter();
     let record = records.find(|record| record.summary.snapshot_sha256 == restore.snapshot);
     record
-        .filter(|_| restore.recovers && restore.members == intent.spec.peers())
+        .filter(|_| restore.recovers && restore.is_for(&intent.spec, seen))
         .ok_or_else(|| {
-            Failure::usage("a restore is unfinished that this command cannot continue")
-                .hint("run `quorate restore FILE` with its backup")
+            Failure::usage("a restore is unfinished that this command cannot continue").hint(
+                match restore.is_joining(seen) {
+                    true => "the API is back: `quorate apply` adds the other nodes",
+                    false => "run `quorate restore FILE` with its backup",
+                },
+            )
         })
 }
 
-/// The hosts that still have etcd data, if they are too few for a quorum.
+/// The hosts that still have etcd data.
 fn survivors<'a>(
     intent: &'a Intent,
     seen: &'a Observation,
@@ -177,28 +220,37 @@ fn survivors<'a>(
         };
         return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
-    let views = seen
-        .etcd
-        .values()
-        .filter_map(|view| view.get().ok()?.as_ref());
-    let listed = views.map(|view| {
-        view.members
-            .values()
-            .filter(|member| !member.learner)
-            .count()
+    Ok(survivors)
+}
+
+/// Checks that too few voters are left for a quorum. Only the saved data knows them: the cluster file has the nodes that the operator wants now.
+fn has_lost_its_majority(
+    intent: &Intent,
+    seen: &Observation,
+    backup: &BackupDescription,
+) -> Result<(), Failure> {
+    let voting = || {
+        backup
+            .stored_members()
+            .filter(|(_, member)| !member.is_learner)
+    };
+    let survivors = voting().filter(|(name, member)| {
+        intent.machines().any(|(node, machine, _)| {
+            member
+                .address
+                .map_or(node == *name, |own| own == machine.address)
+                && has_data(seen, node)
+        })
     });
-    let voters = listed
-        .max()
-        .filter(|voters| *voters > 0)
-        .unwrap_or(intent.spec.control_plane.len());
-    if only.is_none() && survivors.len() >= needed(voters) {
+    let (survivors, voters) = (survivors.count(), voting().count());
+    if survivors >= needed(voters) {
         let message = format!(
             "nothing needs recovery: {} of {} still have their data, and etcd regains its quorum when they run",
-            survivors.len(),
+            survivors,
             counted(voters, "member")
         );
         return Err(Failure::new(Exit::Refused, message)
             .hint("`quorate status` shows what keeps them from running; if their data is damaged, name an intact node with --from"));
     }
-    Ok(survivors)
+    Ok(())
 }

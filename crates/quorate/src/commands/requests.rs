@@ -172,7 +172,8 @@ async fn foreseen(
         .goal
         .intent(&cluster, &arguments.accept.accept, reach)
         .await?;
-    let planned = by_default::foresee(&cluster, &mut intent, &world, console).await?;
+    let planned =
+        by_default::plan(&mut cluster.clone(), &mut intent, &world, true, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
     say_rest(planning, console);
     if let Some(failure) = refused(planning) {

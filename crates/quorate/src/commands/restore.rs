@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_base::escape;
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent, Observation, restore::Restore};
+use quorate_plan::{Goal, Intent, Observation, backup::BackupDescription, restore::Restore};
 
 use super::{
     backup::{
-        DirectoryArgument,
+        DirectoryArgument, cluster_file,
         open::{Encrypted, IdentityArgument},
     },
     verb,
@@ -26,6 +26,8 @@ use crate::{
 ///
 /// All control-plane nodes of the cluster file get the same snapshot: existing hosts, reinstalled ones and new ones. The API is down for a short time, and
 /// pods keep running. After an interruption, the same command continues. Shows the plan and asks for the cluster's name.
+///
+/// If the cluster file does not exist, Quorate writes one from the backup and stops, so that you can review it.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
@@ -56,6 +58,11 @@ pub async fn run(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let verb = &arguments.verb;
+    if !verb.file.file.exists() && arguments.backup.exists() {
+        let (backup, _) = Encrypted::new(&arguments.backup, &arguments.identity, console, reach)?
+            .for_restore()?;
+        return Err(cluster_file::write(&verb.file.file, &backup));
+    }
     verb.check_unsaved("restore", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     let stored = arguments
@@ -67,7 +74,8 @@ pub async fn run(
         true => &stored,
         false => &arguments.backup,
     };
-    let (backup, source) = Encrypted::new(path, &arguments.identity, reach)?.for_restore()?;
+    let (backup, source) =
+        Encrypted::new(path, &arguments.identity, console, reach)?.for_restore()?;
     console.say(format!(
         "Verified the {}",
         show::backup::summary(&backup.summary)
@@ -75,6 +83,7 @@ pub async fn run(
     if backup.precedes_conversion_to(&cluster.spec) {
         console.warn("this backup is from before the conversion: run `quorate convert` after the restore, to switch the restored cluster to its endpoint");
     }
+    say_what_follows(&backup, console);
     cluster.restore.get_or_init(|| source);
     let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
@@ -106,6 +115,19 @@ pub async fn run(
     .await
 }
 
+/// Announces the steps that this backup needs beyond the usual ones.
+pub(super) fn say_what_follows(backup: &BackupDescription, console: &mut Console) {
+    if let Some(version) = backup.upgrading_to() {
+        console.warn(format!("this data is from the middle of the upgrade to {version}: run `quorate upgrade` afterwards"));
+    }
+    if backup.authority.is_none() {
+        console.warn("the key of a CA is not in this backup: Quorate stops when new hosts need certificates from your CA");
+    }
+    if backup.lacks_kubeadm_config {
+        console.warn("kubeadm's configuration could not be read from this data: check the endpoint in the cluster file yourself");
+    }
+}
+
 /// Every control-plane node has to respond, because any of them may have the only record of an unfinished restore.
 pub(super) fn all_respond(intent: &Intent, seen: &Observation) -> Result<(), Failure> {
     let nodes = intent.spec.control_plane.keys();
@@ -130,7 +152,8 @@ fn continued(
     seen: &Observation,
     console: &mut Console,
 ) -> Result<Option<Restore>, Failure> {
-    let is_same = |other: &Restore| other.snapshot == new.snapshot && other.members == new.members;
+    let is_same =
+        |other: &Restore| other.snapshot == new.snapshot && other.is_for(&intent.spec, seen);
     match Restore::unfinished(intent, seen) {
         Some(unfinished) if is_same(unfinished) => {
             console.say("Continuing the unfinished restore");
@@ -148,7 +171,7 @@ fn continued(
         None => {}
     }
     match Restore::finished(intent, seen).filter(|finished| is_same(finished)) {
-        Some(finished) if finished.has_lock(seen) => {
+        Some(finished) if seen.has_lock_of(finished) => {
             console.say("Continuing the restore after its last step");
             Ok(Some(finished.clone()))
         }

@@ -8,6 +8,7 @@ use clap::Args;
 use quorate_exec::{fence, observe_patiently};
 use quorate_plan::assessment::assess;
 
+use super::backup::recipients::Access;
 use crate::{
     args::{FileArgument, Output, OutputArgument},
     console::Console,
@@ -55,7 +56,9 @@ pub async fn run(
     if fence::blocks(&world, &seen, &intent) {
         judged.wait_for_lock();
     }
+    let access = Access::of(&cluster, &seen);
     let status = assessment::Status {
+        backups: access.as_ref().map(|access| serde_json::json!(access)),
         cluster: intent.spec.name.to_string(),
         endpoint: intent.spec.endpoint.to_string(),
         assessment: &judged,
@@ -73,7 +76,13 @@ pub async fn run(
                 paint,
                 console.columns(),
             ))?;
+            if let Some(access) = &access {
+                console.line(access.line())?;
+            }
         }
+    }
+    if let Some(access) = &access {
+        access.warn(&cluster, console);
     }
     cluster.hint_at_trust(&seen, console);
     if let Some(path) = &arguments.report {

@@ -10,7 +10,7 @@ use quorate_plan::{Goal, spec::Provider};
 use serde::Serialize;
 
 use super::{
-    backup::by_default,
+    backup::{by_default, recipients},
     bundle::check_components,
     convert::{say_where_the_backup_goes, say_where_the_way_back_ends},
     goal::GoalArgument,
@@ -87,12 +87,11 @@ pub(super) async fn take(
                 .hint("requests need existing hosts: `provider: { kind: ssh }`"),
         );
     }
-    super::backup::prepare_own_key(&cluster, console)?;
     let (mut intent, world) = arguments
         .goal
         .intent(&cluster, &arguments.accept.accept, reach)
         .await?;
-    let planned = by_default::plan(&mut cluster, &mut intent, &world, console).await?;
+    let planned = by_default::plan(&mut cluster, &mut intent, &world, false, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
     say_to_register(&planning.plan, &intent.spec, console);
     say_rest(planning, console);
@@ -111,13 +110,13 @@ pub(super) async fn take(
             say_where_the_backup_goes(&cluster, console);
         }
         say_where_the_way_back_ends(&intent.goal, console);
-        super::backup::confirm_own_key(&planning.plan, &intent, &cluster, console)?;
+        recipients::confirm(&planning.plan, &intent, &cluster, console)?;
+        // Other processes make the later plans, which may be the first to use it.
+        recipients::save_new_key(&cluster, console)?;
         check_components(&cluster, &planning.plan, console)?;
         if upgrade::needs_backup(&intent, &planned) {
-            let recipients = match cluster.conversion_recipients() {
-                [] => super::backup::own_key(&cluster, console)?,
-                named => named.to_vec(),
-            };
+            let recipients =
+                recipients::of_backup(&cluster.backup.recipients, &cluster, seen, console)?;
             let store = Store {
                 folder: cluster.backup_folder(),
                 cluster: cluster.spec.name.clone(),

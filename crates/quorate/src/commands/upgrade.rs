@@ -11,7 +11,10 @@ use quorate_plan::{
 };
 
 use super::{
-    backup::{DirectoryArgument, RecipientArgument, create},
+    backup::{
+        DirectoryArgument, create,
+        recipients::{self, RecipientArgument},
+    },
     nodes::{self, ParallelArgument},
     operation, verb,
 };
@@ -198,7 +201,12 @@ async fn upgrade(
     }
     let planned = operation::plan(&intent, &world, console).await?;
     if needs_backup(&intent, &planned) {
-        let recipients = arguments.recipients.recipients(cluster, console)?;
+        let recipients = recipients::of_backup(
+            &arguments.recipients.named()?,
+            cluster,
+            &planned.seen,
+            console,
+        )?;
         let store = arguments.directory.store(cluster);
         back_up(
             &intent,

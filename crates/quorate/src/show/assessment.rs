@@ -43,6 +43,9 @@ pub struct Status<'a> {
     pub endpoint: String,
     /// The assessment.
     pub assessment: &'a Assessment,
+    /// Who can open the scheduled backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<serde_json::Value>,
     /// The complete observation.
     pub observation: &'a Observation,
 }

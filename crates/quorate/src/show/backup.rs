@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_base::utc;
+use quorate_base::{escape, utc};
 use quorate_plan::{NodeName, Observation, Spec, backup::BackupSummary, restore::Restore};
 
 /// How many kept Nodes get a warning of their own. An autoscaler may have added hundreds that the cluster file lacks.
@@ -18,7 +18,14 @@ pub fn summary(backup: &BackupSummary) -> String {
         ..
     } = backup;
     let created = utc::rfc3339(backup.created_s);
-    format!("backup of {cluster} from {created} ({node}, revision {revision}, {keys} keys)")
+    let upgrade = backup
+        .upgrading_to
+        .as_ref()
+        .map(|version| format!(", during the upgrade to {}", escape::line(version)))
+        .unwrap_or_default();
+    format!(
+        "backup of {cluster} from {created} ({node}, revision {revision}, {keys} keys{upgrade})"
+    )
 }
 
 /// The warning before a restore.

@@ -290,6 +290,9 @@ impl Voters {
     /// Describes the effect of a change on the quorum, and applies it for the next one.
     fn after(&mut self, change: &Change) -> String {
         if let Change::Restore { restore, .. } = change {
+            if let [only] = Vec::from_iter(restore.nodes())[..] {
+                return format!("the API is down until {only} serves as the only voter");
+            }
             let voters = counted(restore.members.len(), "new voter");
             return format!("the API is down until {voters} serve");
         }

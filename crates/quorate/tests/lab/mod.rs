@@ -250,7 +250,7 @@ impl Reach for &Lab {
         store: &Store,
         _progress: &mut dyn FnMut(String),
     ) -> Result<Record, Failure> {
-        let (description, recipients) = self.shared.change(|world| match &order.source {
+        let (mut description, recipients) = self.shared.change(|world| match &order.source {
             BackupSource::Member { recipients } | BackupSource::DataDirectory { recipients } => {
                 (world.take_backup(&order.node), recipients.clone())
             }
@@ -260,6 +260,7 @@ impl Reach for &Lab {
                 (description, schedule.recipients)
             }
         });
+        description.summary.recipients.clone_from(&recipients);
         let (snapshot, partial) = (
             self.directory.join("snapshot"),
             store.folder.join("partial"),

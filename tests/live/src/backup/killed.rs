@@ -1,7 +1,5 @@
 //! A restore and a recovery are killed once in each phase, at seeded points, and continued.
 
-use std::slice;
-
 use anyhow::{Result, ensure};
 use quorate_testkit::conform::Happened;
 
@@ -33,8 +31,16 @@ impl Phase {
     }
 }
 
-/// Any step on a host. A recovery begins with at least three on each of its two empty hosts.
-static PREPARATION: Phase = Phase::new(r#"{"host":{"#, 6);
+/// The survivor's restore, and then the joins of two empty hosts.
+static RECOVERY: [Phase; 7] = [
+    Phase::new("restoreStopped", 1),
+    Phase::new("restoreInstalled", 1),
+    Phase::new("restoreStarted", 1),
+    Phase::new("restoreStaged", 2),
+    Phase::new(r#"{"host":{"learner""#, 1),
+    Phase::new(r#"{"host":{"voter""#, 1),
+    Phase::new("restoreFinished", 2),
+];
 
 /// The phases after which all members are stopped, and none has been started.
 static UNTIL_INSTALLED: [Phase; 3] = [
@@ -89,9 +95,7 @@ pub fn recover(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     cluster.substitute_last(stage)?;
 
     let recover = ["recover", "--yes", "-f", &cluster.file];
-    kill_in(stage, &recover, slice::from_ref(&PREPARATION))?;
-    kill_in(stage, &recover, &UNTIL_INSTALLED)?;
-    kill_in(stage, &recover, &FROM_STARTED)?;
+    kill_in(stage, &recover, &RECOVERY)?;
     complete(stage, &recover, &cluster.file)?;
     // More replicas than any scenario before it leaves.
     restored(stage, &cluster.token, last, 4)?;

@@ -1,6 +1,7 @@
 //! Backups, restores and recoveries.
 
 pub mod archives;
+mod bad_day;
 mod cluster;
 pub mod continuity;
 pub mod copies;
@@ -11,8 +12,9 @@ mod five;
 mod killed;
 mod offsite;
 pub mod restore;
+mod single;
 
-use self::cluster::Cluster;
+use self::{cluster::Cluster, single::Single};
 use crate::catalogue::{Chain, DEFAULT, Need, Scenario, Tier};
 
 pub const CHAINS: &[Chain] = &[
@@ -62,6 +64,40 @@ pub const CHAINS: &[Chain] = &[
                 name: "backup-without-quorum",
                 about: "a node without a quorum saves its data, and reports a failure",
                 run: |stage| stage.shared(Cluster::create, archives::without_quorum),
+            },
+        ],
+    },
+    Chain {
+        name: "bad-day",
+        tier: Tier::Full,
+        kubernetes: DEFAULT,
+        needs: &[Need::S3],
+        scenarios: &[Scenario {
+            name: "bad-day",
+            about: "from new machines: a converted, encrypted cluster is recovered after a power failure, and then restored from its bucket",
+            run: bad_day::run,
+        }],
+    },
+    Chain {
+        name: "restore-single",
+        tier: Tier::Full,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[
+            Scenario {
+                name: "restore-alarms",
+                about: "a corrupt member takes no backup, and the restore of a full one accepts writes",
+                run: |stage| stage.shared(Single::create, single::alarms),
+            },
+            Scenario {
+                name: "restore-external-ca",
+                about: "a new host is restored through signing requests, with a cluster file from the archive",
+                run: |stage| stage.shared(Single::create, single::external_ca),
+            },
+            Scenario {
+                name: "backup-without-configuration",
+                about: "a backup succeeds although kubeadm's configuration cannot be read",
+                run: |stage| stage.shared(Single::create, single::without_configuration),
             },
         ],
     },

@@ -1,16 +1,10 @@
 //! The nodes upload their scheduled backups with a key that can only write, and one of those restores the cluster. moto stands in for S3, and
 //! checks the nodes' signatures and permissions.
 
-use std::{
-    ffi::OsStr,
-    fs,
-    io::{BufRead as _, BufReader, Write as _},
-    process::{Child, Command, Stdio},
-};
+use std::fs;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use quorate_testkit::conform::Happened;
-use serde_json::Value;
 
 use super::{
     archives::SERVICE,
@@ -23,107 +17,16 @@ use crate::harness::{
     pages::{self, Reading},
     stage::{Stage, said},
 };
-
-/// The place in the guide.
-const PLACE: &str = "s3://backups/prod";
-
-/// Starts moto with a bucket and two users, and prints its URL and their keys. After a line of input it stops checking requests and prints again.
-const MOTO: &str = r#"
-import json, logging, sys, urllib.request
-import boto3
-from moto.server import ThreadedMotoServer
-
-logging.getLogger("werkzeug").setLevel(logging.ERROR)
-server = ThreadedMotoServer(sys.argv[1], 0, verbose=False)
-server.start()
-url = "http://%s:%d" % server.get_host_and_port()
-session = boto3.Session("setup", "setup", region_name="us-east-1")
-session.client("s3", endpoint_url=url).create_bucket(Bucket="backups")
-iam, out = session.client("iam", endpoint_url=url), {"url": url}
-for user, actions, resource in [
-    ("node", ["s3:PutObject", "s3:AbortMultipartUpload"], "arn:aws:s3:::backups/prod/*"),
-    ("operator", ["s3:*"], "*"),
-]:
-    iam.create_user(UserName=user)
-    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": actions, "Resource": resource}]}
-    iam.put_user_policy(UserName=user, PolicyName=user, PolicyDocument=json.dumps(policy))
-    key = iam.create_access_key(UserName=user)["AccessKey"]
-    out[user] = "[default]\naws_access_key_id = %(AccessKeyId)s\naws_secret_access_key = %(SecretAccessKey)s\n" % key
-for unchecked in [b"0", b"inf"]:
-    urllib.request.urlopen(urllib.request.Request(url + "/moto-api/reset-auth", unchecked, {"Content-Type": "text/plain"}))
-    print(json.dumps(out), flush=True)
-    sys.stdin.readline()
-"#;
-
-struct Moto(Child);
-
-impl Moto {
-    fn start() -> Result<(Self, Value)> {
-        let python = std::env::var_os("QUORATE_MOTO_PYTHON").context("moto is not installed")?;
-        let child = Command::new(python)
-            .args(["-c", MOTO, BRIDGE])
-            .env("no_proxy", BRIDGE)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn();
-        let mut moto = Self(child.context("failed to start moto")?);
-        let found = moto.line()?;
-        Ok((moto, found))
-    }
-
-    fn line(&mut self) -> Result<Value> {
-        let mut line = String::new();
-        BufReader::new(self.0.stdout.as_mut().context("it is piped")?).read_line(&mut line)?;
-        serde_json::from_str(&line).context("moto has ended")
-    }
-
-    /// Freezes it with `STOP`, or lets it continue with `CONT`.
-    fn signal(&self, name: &str) -> Result<()> {
-        let pid = self.0.id().to_string();
-        let status = Command::new("sh")
-            .args(["-c", "kill -s $0 $1", name, &pid])
-            .status()?;
-        anyhow::ensure!(status.success(), "moto has ended");
-        Ok(())
-    }
-
-    /// moto rejects the signature of every list whose prefix has a slash, also that of AWS's own SDK.
-    fn stop_checking(&mut self) -> Result<()> {
-        writeln!(self.0.stdin.as_mut().context("it is piped")?)?;
-        self.line().map(drop)
-    }
-}
-
-impl Drop for Moto {
-    fn drop(&mut self) {
-        let _it_has_ended_already = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
+use crate::servers::moto::{Moto, PLACE};
 
 /// Adds a bucket to the schedule, and removes it at the end.
 pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let (file, hosts) = (cluster.file.as_str(), &cluster.hosts);
     let base = fs::read_to_string(file)?;
-    let (mut moto, found) = Moto::start()?;
-    let text = |key: &str| found[key].as_str().context("moto prints it");
-    let url = text("url")?;
+    let mut moto = Moto::start(stage, BRIDGE)?;
+    let url = moto.url.clone();
     for node in NODES {
-        let keys = text("node")?;
-        hosts.run(
-            node,
-            &format!("umask 077; mkdir /root/.aws; echo '{keys}' >/root/.aws/credentials"),
-        )?;
-    }
-    let credentials = stage.directory.join("credentials");
-    fs::write(&credentials, text("operator")?)?;
-    stage.set("AWS_SHARED_CREDENTIALS_FILE", credentials.as_os_str());
-    for (name, value) in [
-        ("AWS_ENDPOINT_URL_S3", url),
-        ("AWS_REGION", "us-east-1"),
-        ("AWS_EC2_METADATA_DISABLED", "true"),
-        ("NO_PROXY", BRIDGE),
-    ] {
-        stage.set(name, OsStr::new(value));
+        hosts.run(node, &moto.node_setup)?;
     }
     let upload_to = |place| {
         fs::write(

@@ -2,11 +2,11 @@
 
 use std::{fs, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::continuity::{Continuity, TOO_OLD};
-use crate::harness::stage::Stage;
+use crate::harness::stage::{Stage, said};
 
 pub const NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 pub const CANARY: &str = "canary-5f1d0c";
@@ -16,6 +16,16 @@ const WITHIN: Duration = Duration::from_secs(120);
 pub fn create(stage: &mut Stage, file: &str) -> Result<String> {
     let output = stage.succeed(&["backup", "create", "-f", file])?;
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
+/// Runs a command that has to end with this exit code and print these words. Returns all that it printed.
+pub fn ends_with(stage: &mut Stage, command: &[&str], code: i32, words: &str) -> Result<String> {
+    let output = stage.quorate(command)?;
+    let text = said(&output);
+    let holds = output.status.code() == Some(code) && text.contains(words);
+    stage.check(&format!("it ends with {code}, and says: {words}"), holds);
+    ensure!(holds, "{text}");
+    Ok(text)
 }
 
 /// Deletes these hosts with their disks.

@@ -20,9 +20,9 @@ pub const NAME: &str = "bench-memory";
 const NODE: &str = "cp-1";
 
 /// Each value needs one process of etcdctl, so large ones fill the database much faster.
-const VALUE_MIB: usize = 4;
+pub(super) const VALUE_MIB: usize = 4;
 
-const SETTINGS: &str =
+pub(super) const SETTINGS: &str =
     "etcd: { extraArgs: { quota-backend-bytes: 8589934592, max-request-bytes: 8388608 } }\n";
 
 /// The pause between two readings of memory.
@@ -58,7 +58,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 }
 
 /// Adds values of random text, until etcd has the wanted number.
-fn fill(hosts: &Bare, present: usize, wanted: usize) -> Result<()> {
+pub(super) fn fill(hosts: &Bare, present: usize, wanted: usize) -> Result<()> {
     // zstd's window is smaller than one value, so the repetition does not help it.
     let script = format!(
         "head -c {} /dev/urandom | base64 -w0 >/run/value
@@ -82,7 +82,7 @@ fn measure(stage: &mut Stage, command: &[&str]) -> Result<String> {
     stage.say(&format!("the {what} took {time_s} s"));
     for (process, mib) in peaks {
         stage.say(&format!(
-            "S5 peak memory of the {what}: {process}, {mib:.0} MiB"
+            "peak memory of the {what}: {process}, {mib:.0} MiB"
         ));
     }
     Ok(String::from_utf8(printed)?.trim().to_owned())

@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    net::SocketAddr,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -12,7 +13,11 @@ use quorate_kube::{Client, Kubeconfig};
 use quorate_testkit::conform::Happened;
 use serde_json::{Value, json};
 
-use super::{replace::Figures, rounds};
+use super::{
+    memory::{SETTINGS, VALUE_MIB, fill},
+    replace::Figures,
+    rounds,
+};
 use crate::{
     backup::{
         archives::{IDENTITY, open_with_stock_tools},
@@ -37,19 +42,27 @@ const SOURCE: &str = "cp-2";
 const PAUSE: Duration = Duration::from_millis(10);
 
 // Rows that others are compared with.
-const SAVE: &str = "S1 `etcdctl snapshot save`, s";
-const SEQUENCE: &str = "S1 the same, then sha256sum, zstd, age and sync, s";
-const BACKUP: &str = "S1 `quorate backup create`, with its test restore, s";
-const STATUS: &str = "S3 `etcdutl snapshot status`, MiB/s";
-const VERIFY: &str = "S3 `quorate backup verify`, MiB/s";
-const IN_PLACE: &str = "S6 write gap, `etcdctl defrag --cluster`, ms";
-const DEFRAG: &str = "S6 write gap, `quorate etcd defrag`, ms";
-const BY_HAND: &str = "S7 restore with etcdutl until every `/readyz`, s";
-const RESTORE: &str = "S7 `quorate restore` until every `/readyz`, s";
+const SAVE: &str = "`etcdctl snapshot save`, s";
+const SEQUENCE: &str = "the same, then sha256sum, zstd, age and sync, s";
+const BACKUP: &str = "`quorate backup create`, with its test restore, s";
+const STATUS: &str = "`etcdutl snapshot status`, MiB/s";
+const VERIFY: &str = "`quorate backup verify`, MiB/s";
+const IN_PLACE: &str = "write gap, `etcdctl defrag --cluster`, ms";
+const DEFRAG: &str = "write gap, `quorate etcd defrag`, ms";
+const BY_HAND: &str = "restore with etcdutl until every `/readyz`, s";
+const RESTORE: &str = "`quorate restore` from the stop until every `/readyz`, s";
+const RECOVER_BY_HAND: &str = "recovery with etcdutl until the first write, s";
+const RECOVER: &str = "`quorate recover` from the confirmation until the first write, s";
+const SAVE_GAP: &str = "write gap, `etcdctl snapshot save`, ms";
+const BACKUP_GAP: &str = "write gap, `quorate backup create`, ms";
+
+/// The data that etcd has during the defragmentations.
+const DEFRAG_MIB: usize = 128;
 
 /// Quorate's rows, each with the row of another tool.
-const RATIOS: [(&str, &str); 5] = [
-    (BACKUP, SAVE),
+const RATIOS: [(&str, &str); 6] = [
+    (RECOVER, RECOVER_BY_HAND),
+    (BACKUP_GAP, SAVE_GAP),
     (BACKUP, SEQUENCE),
     (VERIFY, STATUS),
     (DEFRAG, IN_PLACE),
@@ -64,7 +77,7 @@ struct Bench {
 /// Runs the benchmark.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let mut bench = Bench {
-        cluster: ControlPlaneNodes::begin(stage, NAME, "172.31.84.0/24")?,
+        cluster: ControlPlaneNodes::begin_with(stage, NAME, "172.31.84.0/24", SETTINGS)?,
         rows: BTreeMap::new(),
     };
     let measured = bench.measure(stage);
@@ -109,18 +122,17 @@ impl Bench {
             self.recover(stage, &file)?;
             self.restores(stage, &file)?;
         }
-        let fill = format!(
-            "for key in $(seq {}); do head -c 786432 /dev/urandom | base64 -w0 | {ETCDCTL} --command-timeout 60s put /quorate-bench/$key; done",
-            option("QUORATE_MIB")?
-        );
-        self.cluster.hosts().run(SOURCE, &fill)?;
+        let values = option("QUORATE_MIB")?.div_ceil(VALUE_MIB);
+        let first = values.min(DEFRAG_MIB / VALUE_MIB);
+        fill(self.cluster.hosts(), 0, first)?;
+        for _ in 0..outages {
+            self.defragment(stage, &file)?;
+        }
+        fill(self.cluster.hosts(), first, values)?;
         let backup = create(stage, &file)?;
         open_with_stock_tools(stage, &backup)?;
         for _ in 0..rounds {
             self.snapshots(stage, &file, &backup)?;
-        }
-        for _ in 0..outages {
-            self.defragment(stage, &file)?;
         }
         self.cluster.judge(stage, &NODES)
     }
@@ -150,11 +162,12 @@ impl Bench {
         Ok(())
     }
 
-    /// S1 and S3. The folder `opened` has the snapshot of the backup.
+    /// The folder `opened` has the snapshot of the backup.
     fn snapshots(&mut self, stage: &mut Stage, file: &str, backup: &str) -> Result<()> {
         let hosts = self.cluster.hosts();
         let save = format!("{ETCDCTL} snapshot save /var/lib/by-hand.snapshot");
-        let save_s = timed(|| hosts.run(SOURCE, &save))?;
+        let kubeconfig = Kubeconfig::load(&stage.directory.join("kubeconfig"))?;
+        let (save_s, save_gap_ms) = self.under_writes(&kubeconfig, || hosts.run(SOURCE, &save))?;
         hosts.run(SOURCE, "rm /var/lib/by-hand.snapshot")?;
         let rest = format!(
             "cd opened; sha256sum etcd.snapshot; ../usr/bin/zstd -1 -qf etcd.snapshot -o packed
@@ -164,12 +177,14 @@ impl Bench {
         self.note(stage, SAVE, save_s);
         self.note(stage, SEQUENCE, save_s + rest_s);
         let create = ["backup", "create", "--node", SOURCE, "-f", file];
-        let backup_s = timed(|| stage.succeed(&create))?;
+        let (backup_s, gap_ms) = self.under_writes(&kubeconfig, || stage.succeed(&create))?;
+        self.note(stage, SAVE_GAP, save_gap_ms);
+        self.note(stage, BACKUP_GAP, gap_ms);
         self.note(stage, BACKUP, backup_s);
 
         let bytes = fs::metadata(stage.directory.join("opened/etcd.snapshot"))?.len();
         let mib = bytes as f64 / f64::from(1 << 20);
-        self.note(stage, "S1 size of the snapshot, MiB", mib);
+        self.note(stage, "size of the snapshot, MiB", mib);
         let bin = stage.bundle.join("bin");
         let status = format!(
             "{}/etcdutl snapshot status opened/etcd.snapshot",
@@ -182,10 +197,32 @@ impl Bench {
         Ok(())
     }
 
-    /// S6.
+    fn server(&self, node: &str) -> Result<SocketAddr> {
+        Ok((self.cluster.hosts().address(node)?, 6443).into())
+    }
+
+    /// The duration of some work in seconds, and the longest gap in milliseconds of a client that writes to the API servers in turn. Each of them uses
+    /// only its own member.
+    fn under_writes<T>(
+        &self,
+        kubeconfig: &Kubeconfig,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<(f64, f64)> {
+        let servers = NODES
+            .into_iter()
+            .map(|node| self.server(node).map(Some))
+            .collect::<Result<Vec<_>>>()?;
+        let mut took_s = 0.0;
+        let gap_ms = beside(
+            |ending| longest_gap_ms(kubeconfig, &servers, PAUSE * 10, &ending),
+            || timed(work).map(|time_s| took_s = time_s),
+        )?;
+        Ok((took_s, gap_ms))
+    }
+
     fn defragment(&mut self, stage: &mut Stage, file: &str) -> Result<()> {
         let kubeconfig = Kubeconfig::load(&stage.directory.join("kubeconfig"))?;
-        let writer = |ending: Ending| longest_gap_ms(&kubeconfig, &ending);
+        let writer = |ending: Ending| longest_gap_ms(&kubeconfig, &[None], PAUSE, &ending);
         stage.tell(NAME, Happened::ByHand);
         let defrag = ["etcd", "defrag", "--yes", "-f", file];
         let gap_ms = beside(writer, || stage.succeed(&defrag).map(drop))?;
@@ -197,22 +234,15 @@ impl Bench {
         Ok(())
     }
 
-    /// S7. Quorate comes second, so that the hosts' records describe the cluster again.
+    /// Quorate comes second, so that the hosts' records describe the cluster again.
     fn restores(&mut self, stage: &mut Stage, file: &str) -> Result<()> {
         let backup = create(stage, file)?;
         stage.succeed(&["backup", "unpack", &backup, "unpacked"])?;
         let unpacked = stage.directory.join("unpacked");
         let mut members = Vec::new();
         for node in NODES {
-            for (from, name) in [
-                (stage.bundle.join("bin/etcdutl"), "etcdutl"),
-                (unpacked.join("etcd.snapshot"), "etcd.snapshot"),
-            ] {
-                let receive = format!("cat >/root/{name} && chmod 700 /root/{name}");
-                let mut ssh = stage.command(&["local", "ssh", node, "-f", file, "--", &receive]);
-                let output = finish_with(&mut ssh, fs::File::open(from)?.into())?;
-                ensure!(output.status.success(), "{}", said(&output));
-            }
+            send(stage, file, node, &stage.bundle.join("bin/etcdutl"))?;
+            send(stage, file, node, &unpacked.join("etcd.snapshot"))?;
             let address = self.cluster.hosts().address(node)?;
             members.push(format!("{node}=https://{address}:2380"));
         }
@@ -223,38 +253,86 @@ impl Bench {
         let run = Run::of(stage, file, &["restore", &backup])?;
         let (_, all_s) = run.times_s("stepStands", "serving")?;
         let (stopped_s, _) = run.times_s("stepStarted", "restoreStopped")?;
-        self.note(stage, RESTORE, all_s);
-        let row = "S7 `quorate restore` from the stop until every `/readyz`, s";
-        self.note(stage, row, all_s - stopped_s);
+        self.note(stage, "`quorate restore` until every `/readyz`, s", all_s);
+        self.note(stage, RESTORE, all_s - stopped_s);
         self.cluster.judge(stage, &NODES)
     }
 
-    /// S8.
+    /// The recovery by hand comes first, and is undone.
     fn recover(&mut self, stage: &mut Stage, file: &str) -> Result<()> {
+        let (kubeconfig, server) = (
+            Kubeconfig::load(&stage.directory.join("kubeconfig"))?,
+            self.server(SOURCE)?,
+        );
+        let hosts = self.cluster.hosts();
+        send(stage, file, SOURCE, &stage.bundle.join("bin/etcdutl"))?;
         destroy(stage, file, &["cp-1", "cp-3"])?;
-        let run = Run::of(stage, file, &["recover"])?;
-        let (first_s, all_s) = run.times_s("stepStands", "serving")?;
-        let (prepared_s, _) = run.times_s("stepStarted", "restoreStaged")?;
-        for (what, time_s) in [("the API is back", first_s), ("three nodes serve", all_s)] {
-            let row = format!("S8 `quorate recover` until {what}");
-            self.note(stage, &format!("{row}, s"), time_s);
-            let row = format!("{row}, from prepared hosts, s");
-            self.note(stage, &row, time_s - prepared_s);
-        }
+        let url = format!("https://{}:2380", server.ip());
+        let began = SystemTime::now();
+        hosts.run(SOURCE, &format!("{STOP}; cd /var/lib/etcd
+             /root/etcdutl snapshot restore member/snap/db --skip-hash-check --data-dir by-hand --name {SOURCE} --initial-cluster {SOURCE}={url} \
+             --initial-cluster-token by-hand --initial-advertise-peer-urls {url} --bump-revision 100000 --mark-compacted
+             mv member old; mv by-hand/member member; systemctl start kubelet"))?;
+        let by_hand = first_write(&kubeconfig, server)?.duration_since(began)?;
+        hosts.run(SOURCE, &format!("{STOP}; cd /var/lib/etcd; rm -r member by-hand; mv old member; systemctl start kubelet"))?;
+        self.note(stage, RECOVER_BY_HAND, by_hand.as_secs_f64());
+
+        let (began, mut run) = (SystemTime::now(), None);
+        let written = beside(
+            |_| first_write(&kubeconfig, server),
+            || Run::of(stage, file, &["recover"]).map(|ended| run = Some(ended)),
+        )?;
+        let (run, written_s) = (
+            run.context("it has ended")?,
+            written.duration_since(began)?.as_secs_f64(),
+        );
+        // The journal begins with the confirmation.
+        let confirmed_ms = run
+            .entries
+            .iter()
+            .filter_map(|entry| entry["at"].as_u64()?.checked_sub(run.began_ms))
+            .min();
+        self.note(
+            stage,
+            RECOVER,
+            written_s - confirmed_ms.context("there is no journal")? as f64 / 1000.0,
+        );
+        self.note(
+            stage,
+            "`quorate recover` until the first write, s",
+            written_s,
+        );
+        self.note(
+            stage,
+            "`quorate recover` until three nodes serve, s",
+            run.times_s("stepStands", "serving")?.1,
+        );
         self.cluster.judge(stage, &NODES)
     }
 }
 
-/// The steps of Kubernetes' and etcd's documentation, each on all nodes at once. Like Quorate, it kills the API servers instead of draining them.
-fn restore_by_hand(hosts: &Bare, members: &str) -> Result<()> {
-    let stop = r#"systemctl stop kubelet
+/// Like Quorate, this kills the API server instead of draining it.
+const STOP: &str = r#"systemctl stop kubelet
         for name in kube-apiserver kube-controller-manager kube-scheduler etcd; do
             for id in $(ctr -n k8s.io containers list -q "labels.\"io.kubernetes.container.name\"==$name"); do
                 ctr -n k8s.io tasks kill -s SIGKILL $id || true
             done
         done
         timeout 60 sh -c 'while pgrep -x "etcd|kube-apiserver"; do sleep 0.05; done'"#;
-    on_all(hosts, stop)?;
+
+/// Copies a file into /root of a node.
+fn send(stage: &Stage, file: &str, node: &str, from: &std::path::Path) -> Result<()> {
+    let name = from.file_name().unwrap_or_default().display();
+    let receive = format!("cat >/root/{name} && chmod 700 /root/{name}");
+    let mut ssh = stage.command(&["local", "ssh", node, "-f", file, "--", &receive]);
+    let output = finish_with(&mut ssh, fs::File::open(from)?.into())?;
+    ensure!(output.status.success(), "{}", said(&output));
+    Ok(())
+}
+
+/// The steps of Kubernetes' and etcd's documentation, each on all nodes at once.
+fn restore_by_hand(hosts: &Bare, members: &str) -> Result<()> {
+    on_all(hosts, STOP)?;
     let restore = format!(
         "cd /var/lib/etcd
          /root/etcdutl snapshot restore /root/etcd.snapshot --data-dir by-hand --name $node --initial-cluster {members} \
@@ -303,19 +381,49 @@ impl Run {
     }
 }
 
-/// Creates one ConfigMap after the other through the endpoint. Returns the longest time between two acknowledgements.
-fn longest_gap_ms(kubeconfig: &Kubeconfig, ending: &Ending) -> Result<f64> {
+/// A function that creates a ConfigMap through this API server, or through the endpoint.
+fn writer(kubeconfig: &Kubeconfig, server: Option<SocketAddr>) -> Result<impl Fn() -> bool> {
     const PATH: &str = "/api/v1/namespaces/default/configmaps";
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(1).enable_all().build()?;
-    let client = runtime.block_on(async { Client::new(kubeconfig, None) })?;
+    let client = runtime.block_on(async { Client::new(kubeconfig, server) })?;
     let object =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "gap-"}});
-    let write = || runtime.block_on(client.create(PATH, &object, Duration::from_secs(5)));
-    write()?;
+    Ok(move || {
+        runtime
+            .block_on(client.create(PATH, &object, Duration::from_secs(5)))
+            .is_ok()
+    })
+}
+
+/// When an API server that is down accepts a write again.
+fn first_write(kubeconfig: &Kubeconfig, server: SocketAddr) -> Result<SystemTime> {
+    let (write, began) = (writer(kubeconfig, Some(server))?, Instant::now());
+    while !write() {
+        ensure!(
+            began.elapsed() < Duration::from_secs(300),
+            "the API did not return"
+        );
+        std::thread::sleep(PAUSE * 10);
+    }
+    Ok(SystemTime::now())
+}
+
+/// Writes to these servers in turn, and stays with one until it has acknowledged. Returns the longest time between two acknowledgements.
+fn longest_gap_ms(
+    kubeconfig: &Kubeconfig,
+    servers: &[Option<SocketAddr>],
+    pause: Duration,
+    ending: &Ending,
+) -> Result<f64> {
+    let mut writers = servers
+        .iter()
+        .map(|server| writer(kubeconfig, *server))
+        .collect::<Result<Vec<_>>>()?;
     let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
-    while !ending.comes_within(PAUSE) {
-        if write().is_ok() {
+    while !ending.comes_within(pause) {
+        if writers[0]() {
+            writers.rotate_left(1);
             longest = longest.max(last.elapsed());
             last = Instant::now();
         }

@@ -28,7 +28,7 @@ const CAS: [(&str, &str); 3] = [
 /// Runs this scenario.
 pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let file = &cluster.file;
-    move_keys(stage, file)?;
+    move_keys(stage, file, &CONTROL_PLANE)?;
     let plain = [
         "certs",
         "renew",
@@ -53,9 +53,9 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         "certs", "renew", "--signed", "requests", "--yes", "-f", file,
     ];
     let files = "cd /etc/kubernetes && cat *.conf pki/*.crt pki/etcd/*.crt | sha256sum";
-    let before = on_all(stage, file, files)?;
+    let before = on_all(stage, file, &CONTROL_PLANE, files)?;
     refused(stage, &signed, "--cluster-signing-key-file")?;
-    stop_signing(stage, file)?;
+    stop_signing(stage, file, &CONTROL_PLANE)?;
     let peer = |node: &str| directory.join(format!("requests/etcd/{node}_etcd-peer.crt"));
     let right = fs::read_to_string(peer("cp-3"))?;
     fs::copy(peer("cp-2"), peer("cp-3"))?;
@@ -64,7 +64,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         &signed,
         "pki/etcd/peer.crt on cp-3: it is for another key",
     )?;
-    let after = on_all(stage, file, files)?;
+    let after = on_all(stage, file, &CONTROL_PLANE, files)?;
     stage.check_eq("the refusals changed nothing", &after, &before);
     // As an editor on Windows saves it.
     fs::write(
@@ -73,9 +73,9 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     )?;
 
     let processes = "pgrep -x 'etcd|kube-apiserver' | sort";
-    let before = on_all(stage, file, processes)?;
+    let before = on_all(stage, file, &CONTROL_PLANE, processes)?;
     pages::run_block(stage, SCENARIO, "quorate certs renew", &reading)?;
-    let after = on_all(stage, file, processes)?;
+    let after = on_all(stage, file, &CONTROL_PLANE, processes)?;
     stage.check_eq("etcd and API server did not restart", &after, &before);
     for host in CONTROL_PLANE {
         for (port, name) in [
@@ -120,8 +120,8 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Copies the CAs to `ca/` on this machine, and takes their keys out of `/etc/kubernetes` on all hosts.
-fn move_keys(stage: &Stage, file: &str) -> Result<()> {
+/// Copies the CAs to `ca/` on this machine, and takes their keys out of `/etc/kubernetes` on these nodes.
+pub fn move_keys(stage: &Stage, file: &str, nodes: &[&str]) -> Result<()> {
     let folder = stage.directory.join("ca");
     fs::create_dir(&folder)?;
     for (name, path) in CAS {
@@ -136,6 +136,7 @@ fn move_keys(stage: &Stage, file: &str) -> Result<()> {
         on_all(
             stage,
             file,
+            nodes,
             &format!("mv /etc/kubernetes/pki/{path}.key /root/{name}.key"),
         )?;
     }
@@ -143,23 +144,23 @@ fn move_keys(stage: &Stage, file: &str) -> Result<()> {
 }
 
 /// Empties the signing flags of the controller managers, as kubeadm does for an external CA, and waits until they run that way.
-fn stop_signing(stage: &mut Stage, file: &str) -> Result<()> {
+pub fn stop_signing(stage: &mut Stage, file: &str, nodes: &[&str]) -> Result<()> {
     // `tune` may have rewritten the manifest with quotes.
     let edit = "cd /etc/kubernetes && sed -E 's,(--cluster-signing-(cert|key)-file=)[a-z/.]*,\\1,' manifests/kube-controller-manager.yaml > edited \
                 && mv edited manifests/kube-controller-manager.yaml";
-    on_all(stage, file, edit)?;
+    on_all(stage, file, nodes, edit)?;
     let runs =
         "grep -qzx -e --cluster-signing-key-file= /proc/$(pgrep -nx kube-controller)/cmdline";
     stage.wait(
         "the controller managers run without a signing key",
         Duration::from_secs(90),
-        |stage| on_all(stage, file, runs).is_ok(),
+        |stage| on_all(stage, file, nodes, runs).is_ok(),
     );
     healthy(stage, file, Duration::from_secs(60))
 }
 
-fn on_all(stage: &Stage, file: &str, command: &str) -> Result<Vec<String>> {
-    let hosts = CONTROL_PLANE.iter();
+fn on_all(stage: &Stage, file: &str, nodes: &[&str], command: &str) -> Result<Vec<String>> {
+    let hosts = nodes.iter();
     hosts
         .map(|host| stage.on_host(file, host, command))
         .collect()

@@ -2,7 +2,7 @@
 
 pub mod certificates;
 mod cluster;
-mod external_ca;
+pub mod external_ca;
 mod reboot;
 mod remove_worker;
 pub mod settings;

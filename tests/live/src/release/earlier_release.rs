@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     create::bring_up::{healthy, nothing_to_do},
-    harness::{bare::Bare, stage::Stage},
+    harness::{bare::Bare, judge::has_nothing_to_do, stage::Stage},
 };
 
 const NAME: &str = "live-earlier";
@@ -71,7 +71,7 @@ fn take_over(stage: &mut Stage, balancer: &str) -> Result<String> {
     no_member_changes(stage, &file)?;
     stage.succeed(&["apply", "--yes", "-f", &file])?;
     healthy(stage, &file, Duration::from_secs(60))?;
-    nothing_to_do(stage, &file)?;
+    has_nothing_to_do(stage, &["apply", "--yes", "-f", &file])?;
     Ok(file)
 }
 

@@ -2,6 +2,7 @@
 
 pub mod apt_repository;
 pub mod file_server;
+pub mod moto;
 pub mod nlb;
 pub mod official_repository;
 pub mod registry;

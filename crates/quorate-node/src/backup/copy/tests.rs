@@ -64,6 +64,9 @@ impl Pair {
         file.write_all(&content).unwrap();
         let (bytes, sha256) = file.sum();
         let summary = BackupSummary {
+            recipients: Vec::new(),
+            kubernetes: None,
+            upgrading_to: None,
             cluster: from.cluster.clone(),
             node: "cp-1".parse().unwrap(),
             created_s: utc::now(),

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::{
-    backup::take::{has_content, hash_and_save},
+    backup::take::{count_and_save, has_content},
     lab::{Lab, SOON, eventually},
 };
 
@@ -105,7 +105,7 @@ async fn the_turn_in_a_restored_snapshot_does_not_block() {
     let ttl_s = 600;
     let _turn = take(&lab, 1, Limits { ttl_s, ..SHORT }).await.unwrap();
     let snapshot = lab.path("snapshot");
-    hash_and_save(&lab.client(1), &snapshot).await.unwrap();
+    count_and_save(&lab.client(1), &snapshot).await.unwrap();
 
     // The same name and address: only the token differs.
     lab.kill(1);
@@ -133,7 +133,7 @@ async fn a_full_database_gives_a_snapshot_and_no_turn() {
     let is_full = matches!(refused, Err(NoTurn::Etcd(EtcdError::NoSpace)));
     assert!(is_full, "{refused:?}");
     let (etcd, path) = (lab.client(1), lab.path("snapshot"));
-    hash_and_save(&etcd, &path).await.unwrap();
+    count_and_save(&etcd, &path).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,10 +151,21 @@ async fn a_member_without_a_quorum_gives_a_snapshot_and_no_turn() {
     let errors = Duration::ZERO;
     let refused = take(&lab, 1, Limits { errors, ..SHORT }).await;
     assert!(matches!(refused, Err(NoTurn::Etcd(_))), "{refused:?}");
-    let (mut content, _) = hash_and_save(&etcd, &lab.path("snapshot")).await.unwrap();
-    assert_eq!((content.hash.revision, content.keys), (revision, 1));
+    let (mut content, _) = count_and_save(&etcd, &lab.path("snapshot")).await.unwrap();
+    assert_eq!((content.revision, content.keys), (revision, 1));
     assert!(has_content(&etcd, &content).await.unwrap());
     content.keys = 2;
     let error = has_content(&etcd, &content).await.unwrap_err();
     assert!(error.to_string().contains("etcd had 2 keys"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compaction_after_the_count_is_no_damage() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.bootstrap(&[1], &[]).await;
+    let etcd = lab.client(1);
+    let (content, _) = count_and_save(&etcd, &lab.path("snapshot")).await.unwrap();
+    let revision = etcd.put(b"key", b"value", SOON).await.unwrap();
+    etcd.compact(revision, SOON).await.unwrap();
+    assert!(!has_content(&etcd, &content).await.unwrap());
 }

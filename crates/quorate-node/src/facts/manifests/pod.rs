@@ -6,7 +6,11 @@ use std::{
 };
 
 use quorate_plan::{
-    dry_run::FILES, observation::Manifest, proxies, secrets, settings::SECRET_FILES,
+    dry_run::FILES,
+    encryption::{self, Encryption},
+    observation::Manifest,
+    proxies, secrets,
+    settings::SECRET_FILES,
 };
 use serde::Deserialize;
 
@@ -65,6 +69,7 @@ impl Pod {
             flags: Vec::new(),
             mounts: BTreeSet::new(),
             files: BTreeMap::new(),
+            encryption: None,
             proxies: BTreeMap::new(),
         }
     }
@@ -93,6 +98,17 @@ impl Pod {
             .iter()
             .filter_map(|flag| Some((named_file(flag, &through)?, String::new())))
             .collect();
+        // The rules are read together with the digests of the files.
+        let encryption = flags
+            .iter()
+            .rfind(|flag| flag.starts_with(&format!("--{}=", encryption::FLAG)))
+            .and_then(|flag| named_file(flag, &through))
+            .map(|file| {
+                Box::new(Encryption {
+                    file,
+                    rules: Vec::new(),
+                })
+            });
         let variables = container.env.into_iter();
         let proxies = variables.filter(|one| proxies::NAMES.contains(&one.name.as_str()));
         let proxies = proxies.map(|one| {
@@ -109,6 +125,7 @@ impl Pod {
             flags,
             mounts,
             files,
+            encryption,
             proxies: proxies.filter(|(_, value)| !value.is_empty()).collect(),
         })
     }

@@ -106,7 +106,10 @@ impl Convergence<'_> {
             self.join(draft, first, node, &leaving_nodes)?;
         }
         self.render_manifests(draft, &joining_nodes)?;
-        self.issue(draft, first, &joining_nodes);
+        // In a recovery, the CAs come from the backup.
+        if !matches!(self.intent.goal, Goal::Restore { .. }) {
+            self.issue(draft, first, &joining_nodes);
+        }
         if leaving_nodes.is_empty() {
             for node in self.in_flight_first(joining_nodes) {
                 if self.bootstrap.is_none() {

@@ -128,7 +128,9 @@ impl Convergence<'_> {
             *other != node
                 && manifests.is_ok_and(|manifests| manifests.contains_key("kube-apiserver"))
         };
-        if let Goal::Restore { .. } = self.intent.goal {
+        if let Goal::Restore { .. } = self.intent.goal
+            && self.voters.is_empty()
+        {
             // If no old node is left, the host can only pull them.
             let source = self.spec.control_plane.keys().find(serves);
             return Ok(Some(source.unwrap_or(node).clone()));
@@ -148,7 +150,9 @@ impl Convergence<'_> {
         node: &NodeName,
         role: Role,
     ) -> Result<BTreeSet<String>, Missing> {
-        if let Goal::Restore { backup, .. } = &self.intent.goal {
+        if let Goal::Restore { backup, .. } = &self.intent.goal
+            && self.voters.is_empty()
+        {
             return Ok(backup.images.clone());
         }
         let api = self.seen.api()?;

@@ -340,7 +340,16 @@ fn room_for_backup(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<()
     let (free, needed) = (
         machine.disk_free_bytes,
         // The snapshot that stays on the host, that of the archive, and its test restore.
-        needed_for_snapshot(etcd.db_bytes.saturating_mul(3), machine.disk_bytes),
+        needed_for_snapshot(
+            etcd.db_bytes.saturating_mul(3),
+            foreign
+                .facts
+                .kubelet
+                .get()?
+                .clone()
+                .unwrap_or_default()
+                .eviction_bytes(machine.disk_bytes),
+        ),
     );
     if free < needed {
         found.push(obstacle(

@@ -4,12 +4,17 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, builder::TypedValueParser};
 use quorate_backup::{
-    bucket::{Bucket, BucketError},
+    bucket::{Bucket, BucketError, Listing},
     store::{self, Record, Store},
 };
 use quorate_plan::{ClusterName, s3_url::S3Url};
 
-use crate::{console::Console, exit::Exit, failure::Failure, show::size};
+use crate::{
+    console::Console,
+    exit::Exit,
+    failure::Failure,
+    show::{counted, size},
+};
 
 /// Parses a URL. Unlike clap's own errors, its errors do not repeat the value, which may contain a key by mistake.
 #[derive(Clone, Copy, Debug)]
@@ -36,30 +41,49 @@ impl TypedValueParser for UrlParser {
 pub(super) struct BucketArgument {
     /// A bucket: `s3://BUCKET/PREFIX`, with `?region=REGION` and `&endpoint=URL` if needed. Credentials come from the same places as for AWS's own tools.
     #[arg(id = "s3", long = "s3", value_name = "URL", value_parser = UrlParser)]
-    url: Option<S3Url>,
+    pub(super) url: Option<S3Url>,
 }
 
 /// A connection to that bucket.
-pub(super) struct Remote<'a> {
-    pub(super) url: &'a S3Url,
+pub(super) struct Remote {
+    pub(super) url: S3Url,
     bucket: Bucket,
 }
 
 impl BucketArgument {
     /// Finds the credentials. `None`: there is no such option.
-    pub(super) async fn open(&self, cluster: &ClusterName) -> Result<Option<Remote<'_>>, Failure> {
+    pub(super) async fn open(&self, cluster: &ClusterName) -> Result<Option<Remote>, Failure> {
         let Some(url) = &self.url else {
             return Ok(None);
         };
-        let bucket = Bucket::open(url, cluster).await;
-        let bucket = bucket.map_err(failed("use", url))?;
-        Ok(Some(Remote { url, bucket }))
+        Remote::open(url, Some(cluster)).await.map(Some)
     }
 }
 
-impl Remote<'_> {
-    pub(super) async fn list(&self) -> Result<Vec<Record>, Failure> {
-        self.bucket.list().await.map_err(failed("list", self.url))
+impl Remote {
+    /// Without a `cluster`, it shows the backups of all.
+    pub(super) async fn open(url: &S3Url, cluster: Option<&ClusterName>) -> Result<Self, Failure> {
+        let bucket = Bucket::open(url, cluster).await;
+        Ok(Self {
+            url: url.clone(),
+            bucket: bucket.map_err(failed("use", url))?,
+        })
+    }
+
+    /// Warns about records that cannot be read.
+    pub(super) async fn list(&self, console: &mut Console) -> Result<Listing, Failure> {
+        let listing = self
+            .bucket
+            .list()
+            .await
+            .map_err(failed("list", &self.url))?;
+        if let Some(first) = listing.unreadable.first() {
+            console.warn(format!(
+                "skipped {} that could not be read, such as {first}",
+                counted(listing.unreadable.len(), "record")
+            ));
+        }
+        Ok(listing)
     }
 
     pub(super) async fn upload(
@@ -74,52 +98,41 @@ impl Remote<'_> {
         let uploaded = interrupts.interruptible(Box::pin(upload)).await?;
         uploaded.map_err(|error| {
             let saved = format!("the backup is saved in `{}`", archive.display());
-            failed("upload to", self.url)(error).hint(saved)
+            failed("upload to", &self.url)(error).hint(saved)
         })?;
         console.say(format!("Uploaded it to {}", self.url));
         Ok(())
     }
 
-    /// Downloads the backup with this name, or the newest.
     pub(super) async fn download(
         &self,
-        name: Option<&str>,
+        record: &Record,
         store: &Store,
         console: &mut Console,
     ) -> Result<Record, Failure> {
-        let is_named = |one: &Record| name.is_none_or(|name| name == store::name(&one.summary));
-        let record = self.list().await?.into_iter().find(is_named);
-        let record = record.ok_or_else(|| {
-            Failure::usage(format!(
-                "{} has no such backup of {}",
-                self.url, store.cluster
-            ))
-            .hint(format!(
-                "`quorate backup list --s3 '{}'` shows the backups",
-                self.url
-            ))
-        })?;
         let interrupts = console.interrupts()?;
-        let mut progress = progress("downloaded", &record, console);
-        let download = self.bucket.download(&record, store, &mut progress);
+        let mut progress = progress("downloaded", record, console);
+        let download = self.bucket.download(record, store, &mut progress);
         let downloaded = interrupts.interruptible(Box::pin(download)).await?;
-        downloaded.map_err(failed("download from", self.url))?;
-        Ok(record)
+        downloaded.map_err(failed("download from", &self.url))?;
+        Ok(record.clone())
     }
 
     /// Deletes expired backups unless `plan_only`, prints their names, and returns their number.
     pub(super) async fn prune(
         &self,
         keep: std::num::NonZeroU16,
+        now_s: u64,
         plan_only: bool,
         console: &mut Console,
     ) -> Result<usize, Failure> {
-        let expired = Box::pin(self.bucket.expired(keep)).await;
-        let expired = expired.map_err(failed("read", self.url))?;
+        let records = self.list(console).await?.records;
+        let expired = Box::pin(self.bucket.expired(records, keep, now_s)).await;
+        let expired = expired.map_err(failed("read", &self.url))?;
         for record in &expired {
             if !plan_only {
                 let deleted = self.bucket.delete(record).await;
-                deleted.map_err(failed("delete in", self.url))?;
+                deleted.map_err(failed("delete in", &self.url))?;
             }
             console.line(store::name(&record.summary))?;
         }

@@ -13,49 +13,38 @@ use crate::{
     cluster::ClusterFile, commands::operation, console::Console, exit::Exit, failure::Failure,
 };
 
-/// Stands for the operator's key in steps that are only shown.
-const FUTURE_KEY: &str = "the key of this machine";
-
 /// Plans an operation. If the default schedule is due, the file and the intent continue as if they had `backups: {}`.
+/// If the plan `is_not_run`, it has a placeholder for a key that this machine lacks.
 ///
 /// # Errors
-/// When the operator interrupts it, or the key cannot be created.
+/// When the operator interrupts it, or the key cannot be read.
 pub(in crate::commands) async fn plan<H: Hosts, I: Infra>(
     cluster: &mut ClusterFile,
     intent: &mut Intent,
     world: &Environment<H, I>,
+    is_not_run: bool,
     console: &mut Console,
 ) -> Result<Planned, Failure> {
     loop {
         let planned = operation::plan(intent, world, console).await?;
-        if intent.spec.backups.is_some() || !is_due(cluster, intent, &planned.seen) {
+        let gets_default = intent.spec.backups.is_none() && is_due(cluster, intent, &planned.seen);
+        if gets_default {
+            cluster.spec.backups = Some(BackupSchedule::default());
+            intent.spec.backups = Some(BackupSchedule::default());
+            intent.own_recipients = cluster.own_recipients()?;
+        }
+        let needs_key = intent.goal == Goal::Converge
+            && cluster.schedules_without_recipients()
+            && intent.own_recipients.is_empty()
+            && planned.seen.backup_schedule(&intent.spec).is_none();
+        let is_over = planned.planning.plan.is_empty() && !planned.planning.waiting.is_empty();
+        if needs_key {
+            intent.own_recipients = super::recipients::own(cluster, is_not_run, console)?;
+        }
+        // Hosts that did not respond in time are not waited for twice.
+        if is_over || !(gets_default || needs_key) {
             return Ok(planned);
         }
-        cluster.spec.backups = Some(BackupSchedule::default());
-        intent.spec.backups = Some(BackupSchedule::default());
-        intent.own_recipients = super::own_key(cluster, console)?;
-    }
-}
-
-/// Like [`plan`], for steps that are only shown. It creates no key, so the plan must not be run or saved.
-///
-/// # Errors
-/// When the operator interrupts it.
-pub(in crate::commands) async fn foresee<H: Hosts, I: Infra>(
-    cluster: &ClusterFile,
-    intent: &mut Intent,
-    world: &Environment<H, I>,
-    console: &mut Console,
-) -> Result<Planned, Failure> {
-    if intent.goal == Goal::Converge && intent.own_recipients.is_empty() {
-        intent.own_recipients.push(FUTURE_KEY.to_owned());
-    }
-    loop {
-        let planned = operation::plan(intent, world, console).await?;
-        if intent.spec.backups.is_some() || !is_due(cluster, intent, &planned.seen) {
-            return Ok(planned);
-        }
-        intent.spec.backups = Some(BackupSchedule::default());
     }
 }
 

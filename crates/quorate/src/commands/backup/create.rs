@@ -1,7 +1,7 @@
-//! `quorate backup create` and `fetch`: bring a backup from a control-plane node or a bucket to this machine.
+//! `quorate backup create`: brings a new backup from a control-plane node to this machine.
 
 use clap::Args;
-use quorate_backup::store::{self, Record, Store};
+use quorate_backup::store::{Record, Store};
 use quorate_base::escape;
 use quorate_exec::observe;
 use quorate_plan::{
@@ -10,9 +10,14 @@ use quorate_plan::{
 };
 use serde_json::json;
 
-use super::{DirectoryArgument, RecipientArgument, bucket::BucketArgument, stored};
+use super::{
+    DirectoryArgument,
+    bucket::BucketArgument,
+    recipients::{self, RecipientArgument},
+};
 use crate::{
     args::{FileArgument, Output, OutputArgument},
+    backup_key::Key,
     console::Console,
     exit::Exit,
     failure::Failure,
@@ -38,21 +43,6 @@ pub struct CreateArguments {
     output: OutputArgument,
 }
 
-/// Which scheduled backup, and where it goes.
-#[derive(Debug, Args)]
-pub struct FetchArguments {
-    /// Its name in `quorate backup list`. Default: the newest.
-    name: Option<String>,
-    #[command(flatten)]
-    file: FileArgument,
-    #[command(flatten)]
-    directory: DirectoryArgument,
-    #[command(flatten)]
-    bucket: BucketArgument,
-    #[command(flatten)]
-    output: OutputArgument,
-}
-
 pub(in crate::commands) async fn create(
     arguments: &CreateArguments,
     console: &mut Console,
@@ -70,12 +60,13 @@ pub(in crate::commands) async fn create(
         )));
     }
     let bucket = arguments.bucket.open(&cluster.spec.name).await?;
-    let recipients = arguments.recipients.recipients(&cluster, console)?;
+    let named = arguments.recipients.named()?;
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
     cluster.hint_at_trust(&seen, console);
     let node = source(&cluster.spec, &seen, arguments.node.as_ref())?;
+    let recipients = recipients::of_backup(&named, &cluster, &seen, console)?;
     let store = arguments.directory.store(&cluster);
     let record = get(
         &world.hosts,
@@ -86,7 +77,13 @@ pub(in crate::commands) async fn create(
         reach,
     )
     .await?;
-    print(&record, &store, arguments.output.output, console)?;
+    console.say(format!(
+        "Saved the verified {}",
+        show::backup::summary(&record.summary)
+    ));
+    let opens = Key::own(&cluster.directories)
+        .map_or(Some(false), |key| key.opens(&record.summary.recipients));
+    print(&record, &store, opens, arguments.output.output, console)?;
     match bucket {
         Some(bucket) => bucket.upload(&record, &store, console).await,
         None => Ok(()),
@@ -120,44 +117,6 @@ pub(in crate::commands) fn source<'a>(
     Ok(node)
 }
 
-pub(super) async fn fetch(
-    arguments: &FetchArguments,
-    console: &mut Console,
-    reach: &impl Reach,
-) -> Result<(), Failure> {
-    let cluster = reach.cluster_file(&arguments.file.file, console)?;
-    let store = arguments.directory.store(&cluster);
-    if let Some(bucket) = arguments.bucket.open(&cluster.spec.name).await? {
-        let record = bucket.download(arguments.name.as_deref(), &store, console);
-        return print(&record.await?, &store, arguments.output.output, console);
-    }
-    let intent = cluster.intent_for_looking()?;
-    let world = reach.world(&cluster, &intent).await?;
-    let seen = observe(&world, &intent).await;
-    let all = stored::on_nodes(&intent, &seen, console);
-    let name = arguments.name.as_ref();
-    let found = all
-        .iter()
-        .filter(|(_, summary)| name.is_none_or(|name| *name == store::name(summary)))
-        .max_by_key(|(_, summary)| summary.created_s);
-    let &(node, summary) = found.ok_or_else(|| {
-        Failure::usage("no control-plane node has such a backup")
-            .hint("`quorate backup list` shows the backups")
-    })?;
-    let source = || BackupSource::Scheduled(summary.clone());
-    let mut result = get(&world.hosts, node, source(), &store, console, reach).await;
-    for &(other, _) in all.iter().filter(|one| one.0 != node && one.1 == summary) {
-        match &result {
-            Err(failure) if failure.exit != Exit::Interrupted => {
-                console.warn(format!("{}: trying the copy on {other}", failure.message));
-            }
-            Ok(_) | Err(_) => break,
-        }
-        result = get(&world.hosts, other, source(), &store, console, reach).await;
-    }
-    print(&result?, &store, arguments.output.output, console)
-}
-
 /// Gets a backup from a node, and shows its progress.
 pub(in crate::commands) async fn get<R: Reach>(
     hosts: &R::Hosts,
@@ -179,21 +138,18 @@ pub(in crate::commands) async fn get<R: Reach>(
         .await?
 }
 
-fn print(
+pub(super) fn print(
     record: &Record,
     store: &Store,
+    opens_here: Option<bool>,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let file = store.path(&record.summary).display().to_string();
-    console.say(format!(
-        "Saved the verified {}",
-        show::backup::summary(&record.summary)
-    ));
     match output {
         Output::Json => console.data(&json::text(
             "SavedBackup",
-            &json!({ "file": file, "backup": record }),
+            &json!({ "file": file, "backup": record, "opensHere": opens_here }),
         )),
         Output::Text => console.line(file),
     }

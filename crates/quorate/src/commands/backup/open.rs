@@ -17,24 +17,32 @@ use quorate_node::{BackupContents, SecretsCheck};
 use quorate_plan::backup::BackupDescription;
 use quorate_providers::RestoreSource;
 use serde::Serialize;
-use zeroize::Zeroizing;
 
 use crate::{
     args::{Output, OutputArgument},
+    backup_key::Key,
     console::Console,
     exit::Exit,
     failure::Failure,
     reach::Reach,
     show::{self, json},
-    text_file,
 };
 
 /// What opens a backup.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(in crate::commands) struct IdentityArgument {
-    /// The file with the age identity that decrypts it. Default: the one that Quorate created on this machine.
+    /// The file with the key that decrypts backups: an age identity or a private SSH key, with or without a passphrase. Default: the one that Quorate created on this machine.
     #[arg(short, long, value_name = "FILE")]
     identity: Option<PathBuf>,
+}
+
+impl IdentityArgument {
+    pub(in crate::commands) fn key(&self, reach: &impl Reach) -> Result<Key, Failure> {
+        match &self.identity {
+            Some(file) => Key::read(file),
+            None => Key::own(&reach.directories()?),
+        }
+    }
 }
 
 /// Which backup, and how to write what is in it.
@@ -98,27 +106,21 @@ impl Encrypted {
     pub(in crate::commands) fn new(
         path: &Path,
         identity: &IdentityArgument,
+        console: &mut Console,
         reach: &impl Reach,
     ) -> Result<Self, Failure> {
-        let file = match &identity.identity {
-            Some(file) => file.clone(),
-            None => reach.directories()?.backup_identity(),
-        };
-        let text = text_file::read("the age identity", &file).map_err(|failure| {
-            failure
-                .hint("use --identity with the identity of the recipient that it was encrypted for")
-        })?;
-        let text = Zeroizing::new(text);
+        Self::with(path, identity.key(reach)?.unlock(console)?)
+    }
+
+    pub(in crate::commands) fn with(path: &Path, identities: Identities) -> Result<Self, Failure> {
         File::open(path).map_err(|error| unopened(Exit::Usage, path, &error))?;
-        let identities = Identities::parse(&file, &text)
-            .map_err(|error| unopened(Exit::Unexpected, path, &error))?;
         Ok(Self {
             path: path.to_owned(),
             identities,
         })
     }
 
-    fn decrypt(&self) -> io::Result<Box<dyn Read>> {
+    pub(super) fn decrypt(&self) -> io::Result<Box<dyn Read>> {
         let file = BufReader::new(File::open(&self.path)?);
         Ok(Box::new(
             self.identities.decrypt(file).map_err(io::Error::other)?,
@@ -170,7 +172,11 @@ impl Encrypted {
     }
 }
 
-fn unopened(exit: Exit, path: &Path, error: &(dyn std::error::Error + 'static)) -> Failure {
+pub(super) fn unopened(
+    exit: Exit,
+    path: &Path,
+    error: &(dyn std::error::Error + 'static),
+) -> Failure {
     Failure::doing(
         exit,
         format!("could not open the backup `{}`", path.display()),
@@ -183,7 +189,8 @@ pub(super) fn show(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
-    let opened = Encrypted::new(&arguments.file, &arguments.identity, reach)?.read(None)?;
+    let opened =
+        Encrypted::new(&arguments.file, &arguments.identity, console, reach)?.read(None)?;
     if arguments.output.output == Output::Text {
         for entry in &opened.contents.entries {
             console.line(format!(
@@ -205,7 +212,7 @@ pub(super) async fn verify(
         identity,
         output,
     } = &arguments.show;
-    let encrypted = Encrypted::new(file, identity, reach)?;
+    let encrypted = Encrypted::new(file, identity, console, reach)?;
     let mut opened = encrypted.read(None)?;
     if arguments.restore {
         let backup = opened.backup.as_ref();
@@ -281,8 +288,8 @@ pub(super) fn unpack(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
-    let opened =
-        Encrypted::new(&arguments.file, &arguments.identity, reach)?.read(Some(&arguments.into))?;
+    let opened = Encrypted::new(&arguments.file, &arguments.identity, console, reach)?
+        .read(Some(&arguments.into))?;
     console.say(format!(
         "Unpacked and verified {} entries in `{}`. They include private keys of the cluster.",
         opened.contents.entries.len(),

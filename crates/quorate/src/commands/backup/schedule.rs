@@ -6,7 +6,10 @@ use clap::Args;
 use quorate_exec::observe;
 use quorate_plan::{Goal, Intent, s3_url::S3Url, schedule::BackupSchedule};
 
-use super::{RecipientArgument, bucket::UrlParser};
+use super::{
+    bucket::UrlParser,
+    recipients::{self, RecipientArgument},
+};
 use crate::{commands::verb, console::Console, failure::Failure, reach::Reach};
 
 /// The schedule.
@@ -20,6 +23,9 @@ pub struct Arguments {
     keep: Option<u16>,
     #[command(flatten)]
     recipients: RecipientArgument,
+    /// Encrypt for this machine's key from now on, and for no other except those of --recipient. Quorate creates it if there is none.
+    #[arg(long)]
+    own_key: bool,
     /// The nodes also upload each backup to this bucket: `s3://BUCKET/PREFIX`, with `?region=REGION` and `&endpoint=URL` if needed. They use their
     /// instance role, or root's default AWS profile.
     #[arg(long, value_name = "URL", value_parser = UrlParser)]
@@ -28,7 +34,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "s3")]
     no_s3: bool,
     /// Remove the schedule. The backups stay on the nodes.
-    #[arg(long, conflicts_with_all = ["every", "keep", "recipient", "s3", "no_s3"])]
+    #[arg(long, conflicts_with_all = ["every", "keep", "recipient", "own_key", "s3", "no_s3"])]
     off: bool,
     #[command(flatten)]
     verb: verb::VerbArguments,
@@ -37,7 +43,7 @@ pub struct Arguments {
 impl Arguments {
     fn changes(&self) -> bool {
         let has_value = self.every.is_some() || self.keep.is_some() || self.s3.is_some();
-        has_value || !self.recipients.recipient.is_empty() || self.no_s3 || self.off
+        has_value || self.no_s3 || self.off
     }
 
     /// The current schedule with the options, except the recipients.
@@ -67,12 +73,16 @@ pub(super) async fn run(
     let verb = &arguments.verb;
     verb.check("backup schedule", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
-    if cluster.spec.backups.is_some() && arguments.changes() {
+    let named = arguments.recipients.named()?;
+    let changes_key = arguments.own_key || !named.is_empty();
+    if (cluster.spec.backups.is_some() && arguments.changes())
+        || (changes_key && !cluster.file_recipients().is_empty())
+    {
         return Err(Failure::usage("the cluster file sets the backup schedule").hint(
             "change `backups` there and run `quorate apply`, or remove that key to use these options",
         ));
     }
-    let intent = cluster.intent_for_looking()?;
+    let mut intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
     let mut schedule = None;
     if !arguments.off {
@@ -80,10 +90,14 @@ pub(super) async fn run(
         let current = seen.backup_schedule(&intent.spec);
         let wanted = cluster.spec.backups.clone();
         let mut wanted = wanted.unwrap_or_else(|| arguments.applied_to(current));
-        if !arguments.recipients.recipient.is_empty()
-            || wanted.with_recipients(current, &[]).is_none()
-        {
-            wanted.recipients = arguments.recipients.recipients(&cluster, console)?;
+        if changes_key {
+            wanted.recipients = named;
+        }
+        if arguments.own_key || wanted.with_recipients(current, &[]).is_none() {
+            wanted
+                .recipients
+                .extend(recipients::own(&cluster, verb.plan_only, console)?);
+            intent.own_recipients.clone_from(&wanted.recipients);
         }
         schedule = wanted.with_recipients(current, &[]);
     }

@@ -1,15 +1,18 @@
 //! `quorate backup list` and `prune`.
 
-use std::{cmp::Reverse, num::NonZeroU16};
+use std::num::NonZeroU16;
 
 use clap::{ArgGroup, Args};
 use quorate_backup::store;
-use quorate_base::escape;
-use quorate_exec::observe;
-use quorate_plan::{Intent, NodeName, Observation, backup::BackupSummary, spec::Role};
 use serde_json::{Value, json};
 
-use super::{DirectoryArgument, bucket::BucketArgument, unusable};
+use super::{
+    DirectoryArgument,
+    bucket::BucketArgument,
+    open::IdentityArgument,
+    places::{Place, Places, PlacesArguments},
+    unusable,
+};
 use crate::{
     args::{FileArgument, Output, OutputArgument},
     console::Console,
@@ -22,11 +25,9 @@ use crate::{
 #[derive(Debug, Args)]
 pub struct ListArguments {
     #[command(flatten)]
-    file: FileArgument,
+    places: PlacesArguments,
     #[command(flatten)]
-    directory: DirectoryArgument,
-    #[command(flatten)]
-    bucket: BucketArgument,
+    identity: IdentityArgument,
     /// Leave out those on the nodes. No host is contacted.
     #[arg(long)]
     local: bool,
@@ -52,100 +53,93 @@ pub struct PruneArguments {
     plan_only: bool,
 }
 
-/// The scheduled backups of all control-plane nodes that respond. Warns about the others.
-pub(super) fn on_nodes<'a>(
-    intent: &'a Intent,
-    seen: &'a Observation,
-    console: &mut Console,
-) -> Vec<(&'a NodeName, &'a BackupSummary)> {
-    let mut found = Vec::new();
-    let nodes = intent
-        .machines()
-        .filter(|(.., role)| matches!(role, None | Some(Role::ControlPlane)));
-    for (node, ..) in nodes {
-        match seen.host(node).and_then(|facts| facts.backups.get()) {
-            Ok(own) => {
-                let stored = own.iter().flat_map(|own| &own.stored);
-                found.extend(
-                    stored
-                        .filter(|one| one.is_plausible())
-                        .map(|one| (node, one)),
-                );
-            }
-            Err(missing) => console.warn(format!(
-                "the backups on {node} are unknown: {}",
-                escape::line(&missing.to_string())
-            )),
-        }
-    }
-    found
-}
-
 pub(super) async fn list(
     arguments: &ListArguments,
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
-    let cluster = reach.cluster_file(&arguments.file.file, console)?;
-    let store = arguments.directory.store(&cluster);
-    let here = store.list().map_err(unusable(&store))?;
-    let mut all: Vec<_> = here
-        .into_iter()
-        .map(|record| (None, record.summary))
-        .collect();
-    if let Some(bucket) = arguments.bucket.open(&cluster.spec.name).await? {
-        let place = format!("s3://{}", bucket.url.bucket);
-        let found = bucket.list().await?.into_iter();
-        all.extend(found.map(|record| (Some(place.clone()), record.summary)));
+    let key = arguments.identity.key(reach)?;
+    let mut places = Places::open(&arguments.places, console, reach).await?;
+    // The times and revisions of conversions are only in the encrypted files.
+    let (mut folder, mut conversions) = Default::default();
+    if let Some(cluster) = &places.cluster {
+        let store = arguments.places.store(&cluster.spec.name, reach)?;
+        let here = store.list().map_err(unusable(&store))?;
+        places
+            .copies
+            .extend(here.into_iter().map(|record| (Place::Here, record.summary)));
+        conversions = store.conversions().map_err(unusable(&store))?;
+        folder = store.folder;
     }
     if !arguments.local {
-        let intent = cluster.intent_for_looking()?;
-        let world = reach.world(&cluster, &intent).await?;
-        let seen = observe(&world, &intent).await;
-        let found = on_nodes(&intent, &seen, console).into_iter();
-        all.extend(found.map(|(node, summary)| (Some(node.to_string()), summary.clone())));
+        places.add_nodes(console, reach).await?;
     }
-    all.sort_by_key(|(_, summary)| Reverse(summary.created_s));
-    // Their times and revisions are only in the encrypted files.
-    let conversions = store.conversions().map_err(unusable(&store))?;
+    places.sort(reach.now_s(), console);
+    let stored_on = |place: &Place| match place {
+        Place::Here => None,
+        Place::Node(node) => Some(node.to_string()),
+        Place::Bucket(_) => places
+            .remote
+            .as_ref()
+            .map(|remote| format!("s3://{}", remote.url.bucket)),
+    };
+    let is_empty = places.copies.is_empty() && conversions.is_empty();
     if arguments.output.output == Output::Json {
-        let items = all.iter().map(|(node, summary)| {
-            let file = node.is_none().then(|| store.path(summary).display().to_string());
-            json!({ "name": store::name(summary), "storedOn": node, "file": file, "conversion": false, "backup": summary })
+        let file = |name: &str| folder.join(name).display().to_string();
+        let items = places.copies.iter().map(|(place, summary)| {
+            let (name, opens) = (store::name(summary), key.opens(&summary.recipients));
+            let file = matches!(place, Place::Here).then(|| file(&name));
+            json!({ "name": name, "storedOn": stored_on(place), "file": file, "conversion": false, "opensHere": opens, "backup": summary })
         });
         let items = items.chain(conversions.iter().map(|name| {
-            let file = store.folder.join(name).display().to_string();
-            json!({ "name": name, "storedOn": null, "file": file, "conversion": true, "backup": null })
+            json!({ "name": name, "storedOn": null, "file": file(name), "conversion": true, "opensHere": key.opens(&[]), "backup": null })
         }));
-        return console.data(&json::text(
+        console.data(&json::text(
             "BackupList",
-            &json!({ "items": Value::from_iter(items) }),
-        ));
+            &json!({ "items": Value::from_iter(items), "unread": places.unread }),
+        ))?;
+        return if is_empty { places.all_read() } else { Ok(()) };
     }
-    if all.is_empty() && conversions.is_empty() {
-        console.say("No backups. `quorate backup create` takes one.");
+    if is_empty {
+        places.all_read()?;
+        console.say(match arguments.local {
+            true => "No backups outside the nodes, which were not asked.",
+            false => "No backups. `quorate backup create` takes one.",
+        });
         return Ok(());
     }
-    let mut table = Table::new(["NAME", "STORED ON", "REVISION", "KEYS", "SNAPSHOT"]);
-    for (node, summary) in all {
-        let place = node.unwrap_or_else(|| "this machine".into());
+    let opens = |recipients| match key.opens(recipients) {
+        Some(true) => "yes",
+        Some(false) => "no",
+        None => "unknown",
+    };
+    let mut table = Table::new([
+        "NAME",
+        "STORED ON",
+        "REVISION",
+        "KEYS",
+        "SNAPSHOT",
+        "OPENS HERE",
+    ]);
+    for (place, summary) in &places.copies {
         table.row([
-            store::name(&summary),
-            place,
+            store::name(summary),
+            stored_on(place).unwrap_or_else(|| "this machine".into()),
             summary.revision.to_string(),
             summary.keys.to_string(),
             size(summary.snapshot_bytes),
+            opens(&summary.recipients).into(),
         ]);
     }
     for name in &conversions {
-        table.row([name.as_str(), "this machine", "-", "-", "-"].map(str::to_owned));
+        table.row([name.as_str(), "this machine", "-", "-", "-", opens(&[])].map(str::to_owned));
     }
     // Names are never shortened, because other commands take them.
     console.data(&table.text(None))?;
     for name in conversions {
         console.say(format!(
             "`{}` is the backup of a conversion. `quorate backup show` prints its details.",
-            store.folder.join(name).display()
+            folder.join(name).display()
         ));
     }
     Ok(())
@@ -159,10 +153,16 @@ pub(super) async fn prune(
     let (keep, plan_only) = (arguments.keep, arguments.plan_only);
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
     let count = match arguments.bucket.open(&cluster.spec.name).await? {
-        Some(bucket) => bucket.prune(keep, plan_only, console).await?,
+        Some(bucket) => {
+            bucket
+                .prune(keep, reach.now_s(), plan_only, console)
+                .await?
+        }
         None => {
             let store = arguments.directory.store(&cluster);
-            let expired = store.expired(keep).map_err(unusable(&store))?;
+            let expired = store
+                .expired(keep, reach.now_s())
+                .map_err(unusable(&store))?;
             for record in &expired {
                 if !plan_only {
                     store.delete(record).map_err(unusable(&store))?;

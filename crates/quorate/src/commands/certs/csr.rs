@@ -10,7 +10,7 @@ use clap::Args;
 use quorate_base::file;
 use quorate_plan::{
     NodeName,
-    certificates::{KUBERNETES, Question, RENEWABLE, stem},
+    certificates::{KUBERNETES, Question, signable, stem},
 };
 use serde::Serialize;
 
@@ -84,7 +84,7 @@ pub(super) async fn run(
     let mut requests = Vec::new();
     for (node, reply) in &replies {
         // Paths come from this list, not from the host.
-        for (file, ca) in RENEWABLE {
+        for (file, ca) in signable() {
             let stem = stem(node, file, ca);
             requests.extend(reply.requests.get(file).map(|request| Entry {
                 node,

@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_base::escape;
 use quorate_plan::{
     NodeName, Refusal,
-    certificates::{Question, RENEWABLE, SignedCertificate, stem},
+    certificates::{Question, SignedCertificate, signable, stem},
     text,
 };
 
@@ -39,7 +39,7 @@ pub(super) async fn checked(
     let (mut questions, mut paths) = (Vec::new(), BTreeMap::new());
     for node in nodes {
         let mut signed = BTreeMap::new();
-        for (file, ca) in RENEWABLE {
+        for (file, ca) in signable() {
             let stem = stem(&node, file, ca);
             let [usual, others @ ..] = EXTENSIONS.map(|end| folder.join(format!("{stem}.{end}")));
             let mut found = others

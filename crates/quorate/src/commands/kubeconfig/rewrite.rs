@@ -334,6 +334,7 @@ mod tests {
         ClusterFile {
             default_backups: false,
             restore: Default::default(),
+            new_key: Default::default(),
             path: "/c/lab.yaml".into(),
             spec,
             warnings: Vec::new(),
