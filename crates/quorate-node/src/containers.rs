@@ -26,6 +26,21 @@ pub(crate) async fn of(
     Ok(named.intersection(&running).cloned().collect())
 }
 
+/// The running containers of Flannel's daemon, by their names in the bundle's manifest and in Flannel's own.
+///
+/// # Errors
+/// If containerd does not respond.
+pub(crate) async fn of_flannel(tools: &Tools) -> Result<BTreeSet<String>, CommandError> {
+    let [bundled, upstream] = ["flanneld", "kube-flannel"]
+        .map(|name| format!("labels.\"io.kubernetes.container.name\"=={name}"));
+    // A container has to match one of the filters.
+    let named = list(tools, &["containers", "list", "-q", &bundled, &upstream]).await?;
+    Ok(named
+        .intersection(&running(tools).await?)
+        .cloned()
+        .collect())
+}
+
 /// The containers of the pod with that name, including its sandbox.
 ///
 /// # Errors

@@ -24,7 +24,7 @@ mod silence;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -112,6 +112,8 @@ pub struct SshHosts {
     common: Arc<SshSettings>,
     hosts: BTreeMap<NodeName, Host>,
     restore: Arc<OnceLock<RestoreSource>>,
+    /// A restore holds the lock. Its steps need neither the endpoint nor cluster DNS, and checking them while they are down prolongs the outage.
+    is_restoring: AtomicBool,
     /// Locked while a node exports an image.
     exporting: Mutex<()>,
 }
@@ -155,6 +157,7 @@ impl SshHosts {
             common: Arc::new(settings),
             hosts,
             restore: Arc::default(),
+            is_restoring: AtomicBool::default(),
             exporting: Mutex::default(),
         })
     }

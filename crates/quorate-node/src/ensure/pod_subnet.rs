@@ -1,10 +1,10 @@
-//! A node that joined after a backup registers again after its restore, and may get another pod subnet. Flannel's bridge keeps the old one, so that
-//! no pod starts. Start at [`follow`].
+//! Makes Flannel follow pod subnets that a restore has given to other nodes. A node that joined after the backup registers again, and may get another
+//! one. Flannel's bridge keeps the old one, so that no pod starts ([`follow`]). And a new node may get that of a deleted one ([`renew_routes`]).
 
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{TOOL_WITHIN, Work, own_node};
-use crate::{command::Command, containers, durable, error::ActionError};
+use crate::{command::Command, containers, durable, error::ActionError, shown};
 
 const SUBNET_FILE: &str = "/run/flannel/subnet.env";
 
@@ -58,6 +58,30 @@ pub(super) async fn follow(work: &Work<'_>) -> Result<(), ActionError> {
     }
     ip(&["link", "delete", "cni0"]).await?;
     Ok(())
+}
+
+/// Restarts Flannel's daemon, which interrupts no traffic. When it lists the Nodes again after an outage, it handles new ones before deleted ones. If two
+/// of them have the same subnet, it removes the new route, and never adds it again.
+pub(super) async fn renew_routes(work: &Work<'_>) {
+    const RESTARTS_WITHIN: Duration = Duration::from_secs(30);
+    // A worker may have another container runtime.
+    let old = containers::of_flannel(work.tools).await.unwrap_or_default();
+    let Some(id) = old.first() else { return };
+    // It may have ended meanwhile.
+    let _ = containers::signal(work.tools, id, "SIGKILL").await;
+    let restarted = work.wait_for("Flannel to restart", RESTARTS_WITHIN, || async {
+        let new = containers::of_flannel(work.tools)
+            .await
+            .map_err(|error| shown::chain(&error))?;
+        new.difference(&old)
+            .next()
+            .map(drop)
+            .ok_or_else(|| "the kubelet has not started it".to_owned())
+    });
+    // The cluster's status reports that too, and it must not hold up the restore.
+    if let Err(error) = restarted.await {
+        work.progress.say(error.to_string());
+    }
 }
 
 /// The bridge's address in a subnet, as `ip` prints it.

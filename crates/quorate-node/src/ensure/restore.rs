@@ -236,6 +236,13 @@ impl Act for state::RestoreFinished {
         if self.restarts_kubelet && units.contains_key("kubelet") {
             work.systemctl(&["try-restart", "kubelet.service"]).await?;
         }
+        // A new node of a recovery has started Flannel after the Nodes were deleted, and the survivor has restarted it in the first plan.
+        let phase = work.seen.host(work.node)?.phase_of(&self.restore)?;
+        if !self.restore.former.is_empty()
+            && !matches!(phase, Some(RestorePhase::Staged | RestorePhase::Joining))
+        {
+            super::pod_subnet::renew_routes(work).await;
+        }
         super::pod_subnet::follow(work).await?;
         record(work, &self.restore, self.phase(), false)
     }

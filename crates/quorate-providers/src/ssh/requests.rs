@@ -1,12 +1,12 @@
 //! The requests of [`Hosts`] over SSH: the call for each, its time limit, the transfers before it, and the meaning of its responses.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use quorate_base::{escape, timeouts::scaled};
 use quorate_exec::{HostError, Hosts, Ticket};
 use quorate_plan::{
-    Claim, Ensure, Fence, HostState, MemberId, Missing, NodeName, Request, Sealed, SecretTransfer,
-    Seen,
+    Claim, Ensure, Fence, Goal, HostState, MemberId, Missing, NodeName, Request, Sealed,
+    SecretTransfer, Seen,
     admit::Recipient,
     certificates::{Question, Reply},
     observation::{Fencing, HostReport, Look, Receipt},
@@ -31,10 +31,14 @@ const ENSURE_SLACK: Duration = Duration::from_secs(60);
 impl Hosts for SshHosts {
     async fn report(&self, on: &NodeName) -> Seen<HostReport> {
         let begun = Instant::now();
-        let call = Call::Report(Look {
+        let mut look = Look {
             etcd_device: self.common.etcd_devices.get(on).cloned(),
             ..self.common.look.clone()
-        });
+        };
+        if self.is_restoring.load(Ordering::Relaxed) {
+            (look.endpoint, look.dns) = (None, None);
+        }
+        let call = Call::Report(look);
         let mut on_answer = |answer| match answer {
             Answer::Report(report) => Handled::End(Ok(report)),
             Answer::Failed { error } => Handled::End(Err(escape::line(&error))),
@@ -103,6 +107,10 @@ impl Hosts for SshHosts {
     }
 
     async fn claim(&self, on: &NodeName, claim: &Claim) -> Result<Fencing, HostError> {
+        self.is_restoring.store(
+            matches!(claim.intent.goal, Goal::Restore { .. }),
+            Ordering::Relaxed,
+        );
         let call = Call::Claim(Box::new(claim.clone()));
         self.request(on, Purpose::Act, &call, QUESTION_MAX, &mut |answer| {
             fenced(on, answer)
@@ -111,6 +119,7 @@ impl Hosts for SshHosts {
     }
 
     async fn release(&self, on: &NodeName, fence: Fence) -> Result<(), HostError> {
+        self.is_restoring.store(false, Ordering::Relaxed);
         let call = Call::Release(fence);
         self.request(on, Purpose::Act, &call, QUESTION_MAX, &mut |answer| {
             fenced(on, answer)

@@ -22,10 +22,13 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     stage.succeed(&["upgrade", "--to", NEW, "--yes", "-f", file])?;
     load.finish(stage, &parts)?;
     check_version(stage, &cluster.hosts, nodes, nodes.len(), NEW)?;
-let list = stage.json(&["backup", "list", "-o", "json", "-f", file])?;
+    let list = stage.json(&["backup", "list", "-o", "json", "-f", file])?;
     for node in nodes {
-let mut backups = list["items"].as_array().into_iter().flatten();
-stage.check(&format!("{node} has a backup of the new version"), backups.any(|one| one["storedOn"] == *node && one["backup"]["kubernetes"] == NEW));
+        let mut backups = list["items"].as_array().into_iter().flatten();
+        stage.check(
+            &format!("{node} has a backup of the new version"),
+            backups.any(|one| one["storedOn"] == *node && one["backup"]["kubernetes"] == NEW),
+        );
         let query = "dpkg-query --show --showformat='${Version}' kubelet";
         let what = format!("{node} has the new package of the kubelet");
         stage.check_eq(&what, &cluster.hosts.run(node, query)?, &version);
