@@ -280,6 +280,8 @@ async fn the_next_step_finishes_a_killed_command() {
             .cluster(&trial.lab.spec().name)
             .control_plane_nodes();
         let nodes = fs::read(&known).ok();
+        // The disaster before a recovery has lost data. Commands may not lose more.
+        let allowed = quorate_testkit::invariant::violations(&trial.lab.shared.world());
         // The first effects take the lock.
         let first = *rng.one_of(&Vec::from_iter((4..12).take(every)));
         for effect in (first..).step_by(every) {
@@ -301,7 +303,9 @@ async fn the_next_step_finishes_a_killed_command() {
                 wrong += &format!("== {command}, killed after effect {effect}{read}");
             }
         }
-        assert_eq!(trial.lab.shared.violations(), [""; 0]);
+        let mut violations = trial.lab.shared.violations();
+        violations.retain(|violation| !allowed.contains(violation));
+        assert_eq!(violations, [""; 0], "{command}");
     }
     assert!(wrong.is_empty(), "{wrong}");
 }

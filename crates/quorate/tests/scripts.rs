@@ -229,8 +229,8 @@ async fn a_fence_knows_where_the_backup_goes() {
     }
     let right = format!("{take} --convert --backup-recipient {recipient}");
     let seen = run(&lab, &right, String::new()).await;
-    let told = format!("The backup goes to `/tmp/safe`, encrypted for {recipient}.");
-    assert!(seen.contains("[exit 0]") && seen.contains(&told), "{seen}");
+    let told = "The backup goes to `/tmp/safe`, encrypted for [RECIPIENT].";
+    assert!(seen.contains("[exit 0]") && seen.contains(told), "{seen}");
     let held = fs::read_to_string(lab.directory.join("small.fence")).unwrap();
     let held: serde_json::Value = serde_json::from_str(&held).unwrap();
     assert_eq!(held["backup"]["folder"], "/tmp/safe");
