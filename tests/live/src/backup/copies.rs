@@ -39,19 +39,22 @@ pub fn copied(stage: &mut Stage, hosts: &Bare, file: &str, nodes: &[&str]) -> Re
     let sums = on_all(&format!("{newest}; sha256sum $newest"))?;
     stage.check_eq("all have the same archive", &sums.len(), &1);
 
-    for node in &nodes[1..] {
+    // The nodes are tried in the order of their names.
+    let intact = nodes.iter().max().context("there are nodes")?;
+    let damaged = nodes.iter().filter(|node| *node != intact);
+    for node in damaged.clone() {
         hosts.run(
             node,
             &format!("{newest}; cp -p $newest /root/intact; truncate -s -1 $newest"),
         )?;
     }
     let fetched = stage.succeed(&["backup", "fetch", "--dir", "copies", "-f", file])?;
-    for node in &nodes[1..] {
+    for node in damaged {
         hosts.run(node, &format!("{newest}; mv /root/intact $newest"))?;
     }
     stage.check(
         "`backup fetch` skips damaged copies",
-        said(&fetched).contains(&format!("trying the copy on {}", nodes[0])),
+        said(&fetched).contains(&format!("trying the copy on {intact}")),
     );
     let path = String::from_utf8(fetched.stdout)?;
     let name = path.trim().rsplit('/').next().context("it prints a path")?;
