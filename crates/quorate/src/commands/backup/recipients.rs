@@ -15,7 +15,7 @@ use crate::{
     saved::SavedPlan,
 };
 
-/// Stands for a key that does not exist yet, in plans that are only shown or saved.
+/// A placeholder for a key that does not exist yet, in plans that are only shown or saved.
 const FUTURE_KEY: &str = "the key of this machine";
 
 /// Who can decrypt a backup.
