@@ -109,6 +109,13 @@ impl NewKey {
         Self { text, recipient }
     }
 
+    pub(crate) fn identities(&self) -> Identities {
+        match IdentityFile::parse(Path::new(""), self.text.as_bytes()) {
+            Ok(IdentityFile::Plain(identities)) => identities,
+            _ => unreachable!("a generated key is valid, and has no passphrase"),
+        }
+    }
+
     /// Creates a file that only its owner can read. It only gets its name when it is complete and on disk, and never replaces another.
     pub(crate) fn save(&self, path: &Path) -> Result<(), Failure> {
         let folder = path.parent().unwrap_or(Path::new("/"));

@@ -7,7 +7,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use quorate_backup::store::{Record, Store};
+use quorate_backup::{
+    Partial,
+    store::{Record, Store},
+};
 use quorate_base::utc;
 use quorate_exec::{Environment, Hosts, Infra, etcd_devices, look_for};
 use quorate_infra::terraform_cli;
@@ -99,7 +102,7 @@ pub trait Reach {
         utc::now()
     }
 
-    /// Gets a backup from a host, and adds it to the store.
+    /// Gets a backup from a host into a temporary file in the store's folder.
     ///
     /// # Errors
     /// If the host or the transfer fails.
@@ -109,7 +112,7 @@ pub trait Reach {
         order: &BackupOrder,
         store: &Store,
         progress: &mut dyn FnMut(String),
-    ) -> Result<Record, Failure>;
+    ) -> Result<(Record, Partial), Failure>;
 
     /// Prepares the connection to a cluster. Does not contact any host yet.
     ///
@@ -154,7 +157,7 @@ impl Reach for Ssh {
         order: &BackupOrder,
         store: &Store,
         progress: &mut dyn FnMut(String),
-    ) -> Result<Record, Failure> {
+    ) -> Result<(Record, Partial), Failure> {
         let record = hosts.get_backup(order, store, progress).await;
         record.map_err(|error| {
             Failure::doing(

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use quorate_backup::store::{Record, Store};
+use quorate_backup::{
+    Partial,
+    store::{Record, Store},
+};
 use quorate_base::escape;
 use quorate_plan::{
     NodeName,
@@ -24,7 +27,7 @@ use super::{
     channel::Process,
     command::node_script,
     failure::SshFailure,
-    fetch::{PROGRESS_EVERY, begin, download, greeted, here},
+    fetch::{PROGRESS_EVERY, begin, download, greeted},
 };
 
 /// How long a host may work on a database without a message. SSH notices a lost connection much earlier.
@@ -52,7 +55,7 @@ impl SshHosts {
         Self { restore, ..self }
     }
 
-    /// Gets a backup from a host that was observed before, and adds it to the store.
+    /// Gets a backup from a host that was observed before into a temporary file in the store's folder.
     ///
     /// # Errors
     /// If the host fails, or the archive does not arrive intact on this machine's disk. The store is unchanged then.
@@ -61,7 +64,7 @@ impl SshHosts {
         order: &BackupOrder,
         store: &Store,
         progress: &mut dyn FnMut(String),
-    ) -> Result<Record, SshFailure> {
+    ) -> Result<(Record, Partial), SshFailure> {
         let partial = begin(&store.folder)?;
         let mut process = self.start(&order.node, "send-archive").await?;
         let mut stdin = process.stdin.take().expect("it was just started");
@@ -77,10 +80,7 @@ impl SshHosts {
             bytes,
             sha256,
         };
-        store
-            .add(partial.path(), &record)
-            .map_err(here(&store.folder))?;
-        Ok(record)
+        Ok((record, partial))
     }
 
     /// Gives a host the backup of the restore.

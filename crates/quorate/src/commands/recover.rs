@@ -21,6 +21,7 @@ use super::{
     verb,
 };
 use crate::{
+    backup_key::NewKey,
     cluster::ClusterFile,
     console::Console,
     exit::Exit,
@@ -73,7 +74,18 @@ pub async fn run(
     let recovered = Restore::finished(&intent, &seen).filter(|one| one.recovers && has_quorum);
     let unfinished = Restore::unfinished(&intent, &seen)
         .or(recovered.filter(|one| seen.has_lock_of(one)))
-        .filter(|one| has_to_continue(one, &seen, has_quorum));
+        .filter(|one| has_to_continue(one, &seen, has_quorum))
+        // Without the saved data, `apply` adds the other nodes, and does not record the end.
+        .filter(|one| {
+            let is_whole = has_quorum
+                && one.is_joining(&seen)
+                && intent
+                    .spec
+                    .control_plane
+                    .keys()
+                    .all(|node| has_data(&seen, node));
+            !is_whole || of_unfinished(one, &intent, &seen, &store).is_ok()
+        });
     let (record, identities) = match unfinished {
         Some(unfinished) => (
             of_unfinished(unfinished, &intent, &seen, &store)?,
@@ -98,7 +110,16 @@ pub async fn run(
                 let source = BackupSource::DataDirectory {
                     recipients: recipients.clone(),
                 };
-                let copy = create::get(&world.hosts, node, source, &store, console, reach).await?;
+                let copy = create::get(
+                    &world.hosts,
+                    node,
+                    source,
+                    &store,
+                    Some(&cluster),
+                    console,
+                    reach,
+                )
+                .await?;
                 let path = store.path(&copy.summary);
                 console.say(format!(
                     "{node}: saved revision {} in `{}`",
@@ -141,13 +162,11 @@ fn identities(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<Identities, Failure> {
-    let mut key = arguments.identity.key(reach)?;
-    if !key.exists() {
-        recipients::own(cluster, false, console)?;
-        recipients::save_new_key(cluster, console)?;
-        key = arguments.identity.key(reach)?;
+    let key = arguments.identity.key(reach)?;
+    match key.exists() {
+        true => key.unlock(console),
+        false => Ok(cluster.new_key.get_or_init(NewKey::generate).identities()),
     }
-    key.unlock(console)
 }
 
 /// A restore that was abandoned after its members had started is history: the survivors have newer data than its backup.

@@ -122,7 +122,7 @@ pub(super) async fn take(
                 cluster: cluster.spec.name.clone(),
             };
             upgrade::back_up(
-                &intent,
+                &cluster,
                 &planned,
                 &world.hosts,
                 recipients,

@@ -209,7 +209,7 @@ async fn upgrade(
         )?;
         let store = arguments.directory.store(cluster);
         back_up(
-            &intent,
+            cluster,
             &planned,
             &world.hosts,
             recipients,
@@ -235,7 +235,7 @@ pub(super) fn needs_backup(intent: &Intent, planned: &Planned) -> bool {
 
 /// Saves the backup before an upgrade on this machine.
 pub(super) async fn back_up<R: Reach>(
-    intent: &Intent,
+    cluster: &ClusterFile,
     planned: &Planned,
     hosts: &R::Hosts,
     recipients: Vec<String>,
@@ -243,14 +243,14 @@ pub(super) async fn back_up<R: Reach>(
     console: &mut Console,
     reach: &R,
 ) -> Result<(), Failure> {
-    let node = create::source(&intent.spec, &planned.seen, None)?;
+    let node = create::source(&cluster.spec, &planned.seen, None)?;
     let source = BackupSource::Member { recipients };
-    let record = create::get(hosts, node, source, store, console, reach).await?;
+    let record = create::get(hosts, node, source, store, Some(cluster), console, reach).await?;
     console.say(format!(
         "Saved a backup in `{}`",
         store.path(&record.summary).display()
     ));
-    if intent.spec.control_plane.len() == 1 {
+    if cluster.spec.control_plane.len() == 1 {
         console.warn("there is one control-plane node: the API is down while it restarts");
     }
     Ok(())

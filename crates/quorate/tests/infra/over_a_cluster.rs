@@ -17,7 +17,10 @@ use quorate::{
     run_in,
     state::Directories,
 };
-use quorate_backup::store::{Record, Store};
+use quorate_backup::{
+    Partial,
+    store::{Record, Store},
+};
 use quorate_exec::Environment;
 use quorate_plan::Intent;
 use quorate_plan::wire::BackupOrder;
@@ -196,7 +199,7 @@ impl Reach for &Dying {
         order: &BackupOrder,
         store: &Store,
         progress: &mut dyn FnMut(String),
-    ) -> Result<Record, Failure> {
+    ) -> Result<(Record, Partial), Failure> {
         (&self.lab).get_backup(hosts, order, store, progress).await
     }
 

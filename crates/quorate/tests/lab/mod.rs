@@ -11,7 +11,7 @@ use std::{
 
 use quorate::{cluster::ClusterFile, failure::Failure, reach::Reach, state::Directories};
 use quorate_backup::{
-    Hashed, archive, keys,
+    Hashed, Partial, archive, keys,
     store::{Record, Store},
 };
 use quorate_exec::Environment;
@@ -249,7 +249,17 @@ impl Reach for &Lab {
         order: &BackupOrder,
         store: &Store,
         _progress: &mut dyn FnMut(String),
-    ) -> Result<Record, Failure> {
+    ) -> Result<(Record, Partial), Failure> {
+        if self
+            .shared
+            .change(|world| world.machine(&order.node).hardware.disk_free_bytes)
+            == 0
+        {
+            return Err(Failure::new(
+                quorate::exit::Exit::StepFailed,
+                "the disk of the simulated host is full",
+            ));
+        }
         let (mut description, recipients) = self.shared.change(|world| match &order.source {
             BackupSource::Member { recipients } | BackupSource::DataDirectory { recipients } => {
                 (world.take_backup(&order.node), recipients.clone())
@@ -261,11 +271,11 @@ impl Reach for &Lab {
             }
         });
         description.summary.recipients.clone_from(&recipients);
+        fs::create_dir_all(&store.folder).unwrap();
         let (snapshot, partial) = (
             self.directory.join("snapshot"),
-            store.folder.join("partial"),
+            Partial::create(&store.folder).unwrap(),
         );
-        fs::create_dir_all(&store.folder).unwrap();
         fs::write(
             &snapshot,
             vec![0; description.summary.snapshot_bytes as usize],
@@ -273,7 +283,7 @@ impl Reach for &Lab {
         .unwrap();
         let mut out = keys::encrypt(
             &recipients,
-            Hashed::new(fs::File::create(&partial).unwrap()),
+            Hashed::new(fs::File::create(partial.path()).unwrap()),
         )
         .unwrap();
         archive::write(
@@ -289,9 +299,8 @@ impl Reach for &Lab {
             sha256,
         };
         // Scripts use a name that does not depend on the time.
-        fs::copy(&partial, self.directory.join("last-backup")).unwrap();
-        store.add(&partial, &record).unwrap();
-        Ok(record)
+        fs::copy(partial.path(), self.directory.join("last-backup")).unwrap();
+        Ok((record, partial))
     }
 
     async fn inventory(

@@ -14,10 +14,12 @@ use super::{
     DirectoryArgument,
     bucket::BucketArgument,
     recipients::{self, RecipientArgument},
+    unusable,
 };
 use crate::{
     args::{FileArgument, Output, OutputArgument},
     backup_key::Key,
+    cluster::ClusterFile,
     console::Console,
     exit::Exit,
     failure::Failure,
@@ -73,6 +75,7 @@ pub(in crate::commands) async fn create(
         node,
         BackupSource::Member { recipients },
         &store,
+        Some(&cluster),
         console,
         reach,
     )
@@ -117,12 +120,14 @@ pub(in crate::commands) fn source<'a>(
     Ok(node)
 }
 
-/// Gets a backup from a node, and shows its progress.
+/// Gets a backup from a node, and shows its progress. A new key of the cluster `key_of` is saved between the download and its entry in the
+/// store, so that a failure leaves neither an unused key nor an archive without one.
 pub(in crate::commands) async fn get<R: Reach>(
     hosts: &R::Hosts,
     node: &NodeName,
     source: BackupSource,
     store: &Store,
+    key_of: Option<&ClusterFile>,
     console: &mut Console,
     reach: &R,
 ) -> Result<Record, Failure> {
@@ -133,9 +138,16 @@ pub(in crate::commands) async fn get<R: Reach>(
     };
     let interrupts = console.interrupts()?;
     let mut progress = |line| console.say(format!("{node}: {line}"));
-    interrupts
+    let (record, partial) = interrupts
         .interruptible(reach.get_backup(hosts, &order, store, &mut progress))
-        .await?
+        .await??;
+    if let Some(cluster) = key_of {
+        recipients::save_new_key(cluster, console)?;
+    }
+    store
+        .add(partial.path(), &record)
+        .map_err(unusable(store))?;
+    Ok(record)
 }
 
 pub(super) fn print(

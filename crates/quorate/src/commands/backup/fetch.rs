@@ -70,6 +70,7 @@ pub(super) async fn run(
                     node,
                     BackupSource::Scheduled(summary.clone()),
                     &store,
+                    None,
                     console,
                     reach,
                 )

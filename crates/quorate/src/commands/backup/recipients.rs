@@ -37,7 +37,7 @@ impl RecipientArgument {
     }
 }
 
-/// The recipients of a backup that is taken now: those that are `named` or in the file, or else this machine's key, which is created if needed. Those
+/// The recipients of a backup that is taken now: those that are `named` or in the file, or else this machine's key, which is saved when the backup has arrived. Those
 /// of the schedule are always among them, because this machine may not outlive the backup.
 pub(in crate::commands) fn of_backup(
     named: &[String],
@@ -48,7 +48,6 @@ pub(in crate::commands) fn of_backup(
     let mut all = [named, cluster.file_recipients()].concat();
     if all.is_empty() {
         all = own(cluster, false, console)?;
-        save_new_key(cluster, console)?;
     }
     all.extend(
         seen.backup_schedule(&cluster.spec)
