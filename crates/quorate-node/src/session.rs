@@ -436,6 +436,7 @@ mod tests {
             swap: false,
             lacks_runc: false,
             lacks_ctr: false,
+            lacks_etcdutl: false,
             lacks_package_manager: false,
             enforces_selinux: false,
             containerd: None,

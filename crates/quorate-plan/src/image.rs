@@ -58,6 +58,15 @@ pub fn minor_version(reference: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
+/// The image that has `etcdutl` for an official image of etcd that lacks it.
+pub fn with_etcdutl(etcd: &str) -> Option<String> {
+    let (lacking, later) = quorate_base::releases::ETCDUTL_FROM;
+    Some(canonical(&format!(
+        "{}{later}",
+        etcd.strip_suffix(lacking)?
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -445,6 +445,9 @@ pub struct Machine {
     /// Whether the host is known to have containerd, but not its client `ctr`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_ctr: bool,
+    /// Whether the host is known to lack `etcdutl`. It does not if its etcd has the program although the official image with that tag has none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_etcdutl: bool,
     /// Whether both apt and dnf are known to be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_package_manager: bool,

@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::releases::ETCDUTL_FROM;
 use quorate_etcd::Client;
+use quorate_plan::image::with_etcdutl;
 use tokio::time::{Instant, sleep};
 
 use super::running;
@@ -163,12 +163,11 @@ async fn add_etcdutl(
     image: &str,
     folder: &Path,
 ) -> Result<(), ActionError> {
-    let (lacking, later) = ETCDUTL_FROM;
     let is_needed = !folder.join("etcdutl").exists() && !command::installed(paths, "etcdutl");
-    let Some(repository) = image.strip_suffix(lacking).filter(|_| is_needed) else {
+    let Some(other) = with_etcdutl(image).filter(|_| is_needed) else {
         return Ok(());
     };
-    let other = format!("{repository}{later}");
+
     if !facts::list_images(tools, false, TOOL_WITHIN)
         .await?
         .contains(&other)

@@ -7,6 +7,7 @@ use std::{
 };
 
 use nix::sys::statvfs::statvfs;
+use quorate_base::releases::ETCDUTL_FROM;
 use quorate_plan::{
     Seen,
     observation::{Cgroup, Machine},
@@ -16,6 +17,7 @@ use crate::{
     durable::{self, FileError},
     interfaces,
     paths::Paths,
+    process::Process,
 };
 
 /// Kernel settings that are always reported, in addition to those that Quorate set.
@@ -62,6 +64,7 @@ pub(super) fn look(paths: &Paths, binary: &str) -> Result<Machine, FileError> {
         lacks_runc: !crate::command::installed(paths, "runc"),
         lacks_ctr: crate::command::installed(paths, "containerd")
             && !crate::command::installed(paths, "ctr"),
+        lacks_etcdutl: lacks_etcdutl(paths),
         lacks_package_manager: !["apt-get", "dnf"]
             .into_iter()
             .any(|program| crate::command::installed(paths, program)),
@@ -71,6 +74,21 @@ pub(super) fn look(paths: &Paths, binary: &str) -> Result<Machine, FileError> {
         addresses: interfaces::addresses(),
         binary: binary.to_owned(),
     })
+}
+
+fn lacks_etcdutl(paths: &Paths) -> bool {
+    let manifest = durable::read_text(&paths.manifest("etcd"))
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let has_it = |process: &Process| {
+        process.name() == "etcd" && process.entry("root/usr/local/bin/etcdutl").exists()
+    };
+    let is_rebuilt = || {
+        manifest.contains(ETCDUTL_FROM.0)
+            && Process::all(paths).is_ok_and(|all| all.iter().any(has_it))
+    };
+    !crate::command::installed(paths, "etcdutl") && !is_rebuilt()
 }
 
 /// Sets the clock to the current time immediately before the report is sent. Collecting the other facts may have taken longer than the clocks of two

@@ -125,3 +125,18 @@ pub(super) fn after_upgrade(
         draft.add(&format!("Back up the new version on {node}"), None, steps);
     }
 }
+
+/// The image that a host needs for its `etcdutl`, beside this image of etcd.
+pub(super) fn etcdutl(seen: &Observation, node: &NodeName, etcd: &str) -> Option<state::Images> {
+    // A machine that does not exist yet has no programs.
+    let has_own = seen
+        .host(node)
+        .and_then(|facts| facts.machine.get())
+        .is_ok_and(|machine| !machine.lacks_etcdutl);
+    let image = crate::image::with_etcdutl(etcd).filter(|_| !has_own)?;
+    Some(state::Images {
+        bundle: String::new(),
+        images: [image].into(),
+        of: None,
+    })
+}

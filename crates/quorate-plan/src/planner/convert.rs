@@ -380,6 +380,21 @@ impl<'a> Conversion<'a> {
             });
             self.foreign.step(&on, ensure, Reason::Keeps)
         };
+        let (seen, on) = (self.foreign.seen, &original.name);
+        let etcdutl = seen
+            .host(on)?
+            .manifests
+            .get()?
+            .get("etcd")
+            .and_then(|etcd| super::backups::etcdutl(seen, on, &etcd.image));
+        let steps =
+            etcdutl.map(|images| self.foreign.step(on, images.into(), Reason::Prerequisite));
+        draft.stage(
+            seen,
+            "Get etcdutl for the backup",
+            None,
+            Vec::from_iter(steps),
+        );
         let mut steps = vec![backed_up(original.clone(), true)];
         for worker in self.foreign.workers()? {
             steps.push(backed_up(worker, false));

@@ -116,6 +116,11 @@ fn grow_old(world: &mut World, approved: &Plan) {
                     certificate.not_after = now_s;
                 }
             }
+            HostState::Images(state::Images { images, .. })
+                if images.len() == 1 && images.iter().all(|image| image.contains("/etcd:")) =>
+            {
+                world.machine_mut(node).hardware.lacks_etcdutl = true;
+            }
             HostState::SpaceAlarmsDisarmed(_) => world.raise_alarm(node, "NOSPACE"),
             HostState::DnsSpread(_) => {
                 if let Some(kube) = world.kube_mut(node) {

@@ -60,6 +60,8 @@ pub struct Hardware {
     pub lacks_runc: bool,
     /// Whether containerd is installed without `ctr`.
     pub lacks_ctr: bool,
+    /// Whether `etcdutl` is missing.
+    pub lacks_etcdutl: bool,
     /// Whether apt and dnf are missing.
     pub lacks_package_manager: bool,
     /// Whether SELinux is enforcing.
@@ -96,6 +98,7 @@ impl Default for Hardware {
             disk_free_bytes: 40 << 30,
             lacks_runc: false,
             lacks_ctr: false,
+            lacks_etcdutl: false,
             lacks_package_manager: false,
             enforces_selinux: false,
             containerd: None,

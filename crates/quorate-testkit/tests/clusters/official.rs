@@ -117,3 +117,32 @@ fn a_member_stays_if_its_host_could_not_join_again() {
         assert!(planning.plan.is_empty(), "{words}");
     }
 }
+
+#[test]
+fn the_plan_pulls_etcdutl_where_image_and_host_lack_it() {
+    let mut intent = Cluster {
+        local: false,
+        ..Cluster::default()
+    }
+    .intent();
+    intent.spec.packages = Some(Packages::official(
+        Official::default(),
+        &intent.spec.kubernetes,
+    ));
+    intent.spec.backups = Some(quorate_plan::schedule::BackupSchedule::default());
+    intent
+        .bundle
+        .images
+        .insert("etcd".into(), "example.org/etcd:3.6.4-0".into());
+    let mut world = World::new(&intent.spec);
+    world.machine_mut(&node("cp-2")).hardware.lacks_etcdutl = true;
+    let planned = plan(&intent, &world.observe(&intent)).plan;
+    let pulls = planned.stages[0]
+        .steps
+        .iter()
+        .filter(|step| format!("{step:?}").contains("example.org/etcd:3.6.5-0"));
+    assert_eq!(
+        pulls.map(|step| step.on.to_string()).collect::<Vec<_>>(),
+        ["cp-2"]
+    );
+}

@@ -48,6 +48,11 @@ impl Single {
 
 /// A corrupt member takes no backup. One that is full of history does, and its restore accepts writes.
 pub fn alarms(stage: &mut Stage, Single { file, hosts, api }: &mut Single) -> Result<()> {
+    let hashes = hosts.run(
+        NODE,
+        "curl -sf 127.0.0.1:2381/metrics | grep '^etcd_mvcc_hash_rev_duration_seconds_count'",
+    )?;
+    stage.check(&format!("the first backup has not made the member hash its keys, which stalls its writes: {hashes}"), hashes.trim().ends_with(" 0"));
     let image = format!("--image={}", stage.image("pause")?);
     api.kubectl(
         stage,

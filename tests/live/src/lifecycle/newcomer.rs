@@ -55,6 +55,9 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
             &format!("{host} has pulled the images by their official names: {pulled:?}"),
             official.iter().all(|name| pulled.contains(*name)),
         );
+        stage.check(&format!("{host} has no etcdutl but that of a pinned second image, and a backup"), hosts.holds(host,
+ "test ! -e /proc/$(pgrep -xo etcd)/root/usr/local/bin/etcdutl -a -z \"$(command -v etcdutl)\"
+                ctr -n k8s.io images list | grep 'etcd:3.6.5-0.*pinned'; ls /var/lib/quorate/backups/*.age"));
         stage.check_eq(
             &format!("{host} has the newest revision of its kubelet"),
             &hosts.run(host, "dpkg-query --show --showformat='${Version}' kubelet")?,

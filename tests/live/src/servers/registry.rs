@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::harness::{foreign::official_names, stage::Stage};
+use crate::harness::{foreign::official_names, images::header, stage::Stage};
 
 const REQUEST_WITHIN: Duration = Duration::from_secs(10);
 
@@ -147,6 +147,7 @@ impl Images {
             }
         }
         images.add_flannel_plugin(stage)?;
+        images.remove_etcdutl()?;
         Ok(images)
     }
 
@@ -154,19 +155,41 @@ impl Images {
     fn add_flannel_plugin(&mut self, stage: &Stage) -> Result<()> {
         let mut tags = self.tags.iter();
         let flannel = tags.find(|(name, _)| name.starts_with("flannel-io/flannel:"));
-        let (digest, kind) = flannel.context("the bundle has Flannel")?.1.clone();
-        let read = |digest: &str| -> Result<Value> {
-            Ok(serde_json::from_slice(&fs::read(self.blob(digest))?)?)
-        };
-        let mut manifest = read(&digest)?;
-        let mut config = read(manifest["config"]["digest"].as_str().unwrap_or_default())?;
+        let flannel = flannel.context("the bundle has Flannel")?.0.clone();
         let tar = Command::new("tar")
             .args(["--owner=0", "--group=0", "--mode=755", "-chf", "-", "-C"])
             .arg(stage.bundle.join("cni"))
             .arg("flannel")
             .output()?;
         ensure!(tar.status.success(), "the bundle has Flannel's plugin");
-        let layer = self.store(&tar.stdout, "application/vnd.oci.image.layer.v1.tar")?;
+        self.add_layer(&flannel, &tar.stdout, FLANNEL_PLUGIN)
+    }
+
+    /// Deletes `etcdutl` from the image that officially lacks it, and serves the complete one as its successor.
+    fn remove_etcdutl(&mut self) -> Result<()> {
+        const LACKING: &str = "etcd:3.6.4-0";
+        let Some(complete) = self.tags.get(LACKING).cloned() else {
+            return Ok(());
+        };
+        self.tags.insert("etcd:3.6.5-0".into(), complete);
+        let mut layer = tar::Builder::new(Vec::new());
+        layer.append_data(
+            &mut header(tar::EntryType::Regular, 0, 0),
+            "usr/local/bin/.wh.etcdutl",
+            std::io::empty(),
+        )?;
+        self.add_layer(LACKING, &layer.into_inner()?, LACKING)
+    }
+
+    /// Serves the image `from` with one more layer as `to`.
+    fn add_layer(&mut self, from: &str, layer: &[u8], to: &str) -> Result<()> {
+        let (digest, kind) = self.tags[from].clone();
+        let read = |digest: &str| -> Result<Value> {
+            Ok(serde_json::from_slice(&fs::read(self.blob(digest))?)?)
+        };
+        let mut manifest = read(&digest)?;
+        let mut config = read(manifest["config"]["digest"].as_str().unwrap_or_default())?;
+        let layer = self.store(layer, "application/vnd.oci.image.layer.v1.tar")?;
         let push = |list: &mut Value, item: Value| {
             list.as_array_mut()
                 .map(|list| list.push(item))
@@ -180,7 +203,7 @@ impl Images {
         let stored = self.store(manifest.to_string().as_bytes(), &kind)?;
         let digest = stored["digest"].as_str().unwrap_or_default().to_owned();
         self.media_types.insert(digest.clone(), kind.clone());
-        self.tags.insert(FLANNEL_PLUGIN.to_owned(), (digest, kind));
+        self.tags.insert(to.to_owned(), (digest, kind));
         Ok(())
     }
 

@@ -191,6 +191,7 @@ impl Convergence<'_> {
             Ok(images) => ensures.extend(images),
             Err(missing) => draft.refuse(missing.into()),
         }
+        ensures.extend(self.etcdutl(node).filter(|_| role == Role::ControlPlane));
         let ensures = ensures.into_iter();
         steps.extend(ensures.map(|ensure| self.host(node, ensure, Reason::Prerequisite)));
     }

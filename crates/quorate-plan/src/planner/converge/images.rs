@@ -10,7 +10,7 @@ use crate::{
     Goal, NodeName, Refusal,
     dry_run::FILES,
     image::canonical,
-    planner::draft::Draft,
+    planner::{backups, draft::Draft},
     seen::Missing,
     spec::{Cni, Role},
     state::{self, HostState},
@@ -87,6 +87,36 @@ impl Convergence<'_> {
             found.push(images(stored, source));
         }
         Ok(found)
+    }
+
+    /// The image with `etcdutl` for a control-plane node that takes or restores backups. A bundle has that program.
+    pub(super) fn etcdutl(&self, node: &NodeName) -> Option<HostState> {
+        self.spec.official()?;
+        let of_voter = |voter| {
+            Some(
+                self.seen
+                    .host(voter)
+                    .ok()?
+                    .manifests
+                    .get()
+                    .ok()?
+                    .get("etcd")?
+                    .image
+                    .clone(),
+            )
+        };
+        let etcd = match &self.intent.goal {
+            Goal::Restore { backup, .. } => backup.manifests.get("etcd")?.image.clone(),
+            _ if self.spec.backups.is_none() && self.seen.backup_schedule(self.spec).is_none() => {
+                return None;
+            }
+            _ => self
+                .voters
+                .iter()
+                .find_map(of_voter)
+                .unwrap_or_else(|| self.bundled("etcd")),
+        };
+        backups::etcdutl(self.seen, node, &etcd).map(Into::into)
     }
 
     fn own_images(&self, role: Role) -> BTreeSet<String> {
