@@ -27,6 +27,7 @@
     quorate_accept: []
     quorate_upgrade_to: ""
     quorate_upgrade_pause_after: ""
+    quorate_upgrade_keep_certificates: false
     # The number of workers that are out of service at a time.
     quorate_upgrade_parallel: 1
     # The directory on the controller for the backup, and the age recipients that it is encrypted for. The defaults are those of `quorate upgrade`.
@@ -39,6 +40,7 @@
          + (['--backup-recipient'] | product(quorate_upgrade_backup_recipients) | flatten) }}
     quorate_goal: >-
       {{ ['--upgrade=' ~ quorate_upgrade_to, '--parallel=' ~ quorate_upgrade_parallel]
+         + (['--keep-certificates'] if quorate_upgrade_keep_certificates | bool else [])
          + (['--pause-after-node=' ~ quorate_upgrade_pause_after] if quorate_upgrade_pause_after else []) }}
     quorate_moves_pods: true
     # The fix for a failed upgrade may be another operation, such as `quorate replace`.

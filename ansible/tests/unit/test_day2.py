@@ -80,9 +80,11 @@ def test_check_mode_names_the_removed_host(tmp_path):
 
 def test_an_upgrade_shows_its_backup(tmp_path):
     variables = {"quorate_upgrade_to": "1.36.3", "quorate_upgrade_pause_after": "cp-1", "quorate_upgrade_backup": "/safe"}
+    variables["quorate_upgrade_keep_certificates"] = "yes"
     code, output, _, log = run(tmp_path, "upgrade", variables, [{"cp-1": [step("cp-1", "master", "upgraded", did("x"))]}])
     assert code == 0 and "/safe/demo.age" in output, output
-    assert log == ["take --upgrade=1.36.3 --parallel=1 --pause-after-node=cp-1 --backup /safe", "ask", "act cp-1 upgraded", "ask", "release", "settle"]
+    take = "take --upgrade=1.36.3 --parallel=1 --keep-certificates --pause-after-node=cp-1 --backup /safe"
+    assert log == [take, "ask", "act cp-1 upgraded", "ask", "release", "settle"]
 
 
 @pytest.mark.parametrize("host", ["cp-1", "cp-2"])

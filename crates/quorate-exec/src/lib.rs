@@ -12,6 +12,7 @@ pub mod observe;
 pub mod operation;
 mod overload;
 mod pace;
+mod ports;
 pub mod relayed;
 pub mod reuse;
 mod run;

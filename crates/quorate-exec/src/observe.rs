@@ -104,6 +104,11 @@ pub async fn consider<H: Hosts, I: Infra>(
     if !seen.unavailable_images.is_empty() {
         planning = plan(intent, &seen);
     }
+    let closed = crate::ports::check(&world.hosts, intent, &seen, &planning.plan).await;
+    if !closed.is_empty() {
+        planning.plan = Plan::default();
+        planning.refused.extend(closed);
+    }
     // Do not let an operator approve a plan that would not be executed.
     if let Err(refusal) = lint::sound(&planning.plan, &seen) {
         planning.plan = Plan::default();

@@ -8,7 +8,8 @@ use quorate_plan::{
     admit::Recipient,
     certificates::{Question, Reply},
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
-    wire::{ImageQuestion, Outcome},
+    ports::Probe,
+    wire::{ImageQuestion, Outcome, PortQuestion},
 };
 
 pub use quorate_plan::observation::Look;
@@ -48,6 +49,12 @@ pub trait Hosts {
         on: &NodeName,
         question: ImageQuestion,
     ) -> Seen<BTreeMap<String, String>>;
+
+    /// Tests ports, and returns the probes that failed.
+    ///
+    /// # Errors
+    /// If the host does not respond.
+    async fn probe(&self, on: &NodeName, question: PortQuestion) -> Result<Vec<Probe>, HostError>;
 
     /// Takes the lock on a host.
     ///

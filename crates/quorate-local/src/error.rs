@@ -38,6 +38,11 @@ pub enum Error {
         /// The cause and how to fix it.
         why: &'static str,
     },
+    /// The running kernel cannot load `br_netfilter`.
+    #[error(
+        "the running kernel lacks the module br_netfilter: run `apt-get install --reinstall kmod linux-image-$(uname -r)`, or reboot if the kernel was updated"
+    )]
+    NoBridgeModule,
     /// The kernel's cgroups are not mounted in a supported way.
     #[error("no usable cgroups at /sys/fs/cgroup: {why}")]
     NoCgroups {

@@ -1,10 +1,10 @@
-//! Identifies the running binary.
+//! Identifies the running binary, and puts it where units can start it.
 
 use std::path::Path;
 
 use crate::{
     bundle::{digest_of, is_id},
-    durable::FileError,
+    durable::{self, FileError},
     paths::Paths,
 };
 
@@ -30,6 +30,55 @@ fn named<'a>(program: &'a Path, folder: &Path) -> Option<&'a str> {
     }
     let hash = program.file_name()?.to_str()?.strip_prefix("quorate-")?;
     is_id(hash).then_some(hash)
+}
+
+/// SELinux lets systemd start the programs in this folder. With RHEL's policy, it cannot start those below `/var/lib`. A new file inherits its label.
+const LABELLED: &str = "/usr/local/sbin";
+
+/// The path at which units start the binary with this hash.
+pub(crate) fn of_units(paths: &Paths, hash: &str) -> String {
+    match paths.has_selinux() {
+        true => format!("{LABELLED}/quorate-{hash}"),
+        false => format!("/var/lib/quorate/bin/quorate-{hash}"),
+    }
+}
+
+/// Whether a unit's text starts the binary with this hash at [`of_units`], and it is there.
+pub(crate) fn is_startable(paths: &Paths, unit: &str, hash: &str) -> bool {
+    let program = of_units(paths, hash);
+    unit.contains(&program)
+        && paths
+            .at(program)
+            .metadata()
+            .is_ok_and(|about| about.len() > 0)
+}
+
+/// Copies the stored binary to [`of_units`], and returns that path. Deletes copies that no unit names.
+pub(crate) fn install(paths: &Paths, hash: &str) -> Result<String, FileError> {
+    let program = of_units(paths, hash);
+    let (stored, copy) = (
+        paths.binaries().join(format!("quorate-{hash}")),
+        paths.at(&program),
+    );
+    if copy == stored || digest_of(&copy).is_ok_and(|own| own == hash) {
+        return Ok(program);
+    }
+    let mut units = String::new();
+    for unit in ["quorate-lb.service", "quorate-backup.service"] {
+        units.extend(durable::read_text(&paths.unit(unit))?);
+    }
+    let folder = paths.at(LABELLED);
+    for old in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
+        if named(&old.path(), &folder).is_some_and(|old| !units.contains(old)) {
+            durable::remove(&old.path())?;
+        }
+    }
+    durable::write(
+        &copy,
+        &std::fs::read(&stored).map_err(FileError::new("read", &stored))?,
+        0o755,
+    )?;
+    Ok(program)
 }
 
 #[cfg(test)]

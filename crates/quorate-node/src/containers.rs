@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
+use quorate_base::sha256::{Digest as _, Sha256};
+
 use crate::{
     command::TOOL_WITHIN,
     command::{Command, CommandError, Tools},
-    durable::{self, FileError},
+    durable::FileError,
     error::ActionError,
-    paths::Paths,
-    ticket,
 };
 
 /// The running containers of the static pod with that name.
@@ -81,40 +81,66 @@ pub(crate) async fn created(
 }
 
 /// Copies those of these programs that an image has into a folder, which the caller has locked and removes later.
+///
+/// They are read from the layers of a container that never starts. `ctr images mount` always fails with containerd 2.2.0 and 2.2.1.
 pub(crate) async fn copy_programs(
-    paths: &Paths,
     tools: &Tools,
     image: &str,
     names: &[&str],
     folder: &Path,
 ) -> Result<(), ActionError> {
-    let mounts = paths
-        .run("image")
-        .join(folder.file_name().unwrap_or_default());
-    let unmount = |mount: &Path| tools.run(ctr().args(["images", "unmount", "--rm"]).arg(mount));
-    // A process that was killed leaves its mount and its snapshot in containerd. Usually there is none.
-    for left in fs::read_dir(&mounts).into_iter().flatten().flatten() {
-        let _ = unmount(&left.path()).await;
-        let _ = fs::remove_dir(left.path());
+    let id = &format!(
+        "quorate-{:.16x}",
+        Sha256::digest(folder.as_os_str().as_encoded_bytes())
+    );
+    let create = || tools.run(ctr().args(["containers", "create", image, id, "/none"]));
+    let delete = |kind: &str| tools.run(ctr().args([kind, "delete", id]));
+    if create().await.is_err() {
+        // A process that was killed leaves its container, or only the snapshot.
+        let _ = (delete("containers").await, delete("snapshots").await);
+        create().await?;
     }
-    // containerd keeps the name of a mount until its next garbage collection.
-    let mount = mounts.join(ticket::since_boot_ms().to_string());
-    durable::private_folder(&mount)?;
-    tools
-        .run(ctr().args(["images", "mount", image]).arg(&mount))
-        .await?;
-    let copied = names.iter().try_for_each(|name| {
-        let (from, to) = (mount.join("usr/local/bin").join(name), folder.join(name));
-        match fs::symlink_metadata(&from).is_ok_and(|about| about.is_file()) {
-            true => fs::copy(from, &to)
-                .map(drop)
-                .map_err(FileError::new("write", &to)),
-            false => Ok(()),
-        }
+    let mount = tools
+        .run(ctr().args(["snapshots", "mounts", "/", id]))
+        .await?
+        .text()?;
+    let layers = layers(&mount).ok_or_else(|| {
+        ActionError::because(
+            format!("containerd lists no layers for {image}"),
+            &mount,
+            "let `ctr` use the snapshotter overlayfs",
+        )
     });
-    unmount(&mount).await?;
-    fs::remove_dir(&mount).map_err(FileError::new("remove", &mount))?;
-    Ok(copied?)
+    let copied = layers.and_then(|layers| {
+        Ok(names
+            .iter()
+            .try_for_each(|name| copy_program(&layers, name, folder))?)
+    });
+    delete("containers").await?;
+    copied
+}
+
+/// The folders in the `mount` command that `ctr` prints, with the topmost first.
+fn layers(mount: &str) -> Option<Vec<&Path>> {
+    let folders = match mount.split_once("lowerdir=") {
+        Some((_, rest)) => rest.trim_end().split(',').next()?,
+        None => mount.strip_prefix("mount -t bind ")?.split_once(" / ")?.0,
+    };
+    Some(folders.split(':').map(Path::new).collect())
+}
+
+fn copy_program(layers: &[&Path], name: &str, folder: &Path) -> Result<(), FileError> {
+    let mut copies = layers
+        .iter()
+        .map(|layer| layer.join("usr/local/bin").join(name));
+    // A layer deletes a file with a device of the same name.
+    if let Some((about, from)) = copies.find_map(|file| Some((file.symlink_metadata().ok()?, file)))
+        && about.is_file()
+    {
+        let to = folder.join(name);
+        fs::copy(from, &to).map_err(FileError::new("write", &to))?;
+    }
+    Ok(())
 }
 
 /// All running containers, including the sandbox containers of pods.

@@ -6,6 +6,7 @@ use std::{
     net::IpAddr,
 };
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use quorate_plan::observation::HostsLine;
 
 use crate::{
@@ -19,6 +20,11 @@ const BEGIN: &str = "# BEGIN quorate: changes between these lines are overwritte
 const END: &str = "# END quorate";
 
 const FILE: &str = "/etc/hosts";
+
+/// The unit that adds the block again, and the link that starts it at boot.
+const UNIT: &str = "quorate-hosts.service";
+pub(crate) const UNIT_LINK: &str =
+    "/etc/systemd/system/multi-user.target.wants/quorate-hosts.service";
 
 /// The names and addresses in the block.
 pub(crate) fn look(paths: &Paths) -> Result<BTreeMap<String, IpAddr>, FileError> {
@@ -117,6 +123,7 @@ fn is_written(line: &str) -> bool {
 
 /// Writes exactly these names into the block. Returns whether it changed the file.
 pub(crate) fn ensure(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Result<bool, FileError> {
+    keep_across_boots(paths, names)?;
     let path = paths.at(FILE);
     let text = durable::read_text(&path)?.unwrap_or_default();
     if parse(&text) == *names {
@@ -125,6 +132,48 @@ pub(crate) fn ensure(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Result<
     // Resolvers run as any user, so everyone may read the file.
     durable::write(&path, edited(&text, names).as_bytes(), 0o644)?;
     Ok(true)
+}
+
+/// Whether cloud-init would remove the block at the next boot. Its templates name the setting in a comment.
+pub(crate) fn is_rewritten(paths: &Paths) -> Result<bool, FileError> {
+    let text = durable::read_text(&paths.at(FILE))?.unwrap_or_default();
+    Ok(has_cloud_init(paths) && text.contains("manage_etc_hosts") && !parse(&text).is_empty())
+}
+
+fn has_cloud_init(paths: &Paths) -> bool {
+    paths.at("/etc/cloud/cloud.cfg").exists()
+}
+
+/// With `manage_etc_hosts`, cloud-init replaces the file at every boot. The hypervisor may turn that on at any time.
+fn keep_across_boots(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Result<(), FileError> {
+    let (unit, link) = (paths.unit(UNIT), paths.at(UNIT_LINK));
+    if names.is_empty() || !has_cloud_init(paths) {
+        return [link, unit]
+            .iter()
+            .try_for_each(|file| durable::remove(file));
+    }
+    // In base64, no name can be read as a part of the unit or of its command.
+    let block = BASE64_STANDARD.encode(edited("\n", names));
+    let text = format!(
+        "# Written by Quorate; changes are overwritten.\n\
+         [Unit]\n\
+         Description=Restores the name of the cluster's endpoint in {FILE} after cloud-init\n\
+         After=cloud-init.service cloud-init-network.service\n\
+         Before=kubelet.service\n\n\
+         [Service]\n\
+         Type=oneshot\n\
+         StandardInputData={block}\n\
+         ExecStart=/bin/sh -c 'grep -qxF \"{BEGIN}\" {FILE} || cat >>{FILE}'\n\n\
+         [Install]\n\
+         WantedBy=multi-user.target\n"
+    );
+    durable::write_if_different(&unit, text.as_bytes(), 0o644)?;
+    if !link.is_symlink() {
+        std::fs::create_dir_all(paths.unit("multi-user.target.wants"))
+            .and_then(|()| std::os::unix::fs::symlink(&unit, &link))
+            .map_err(FileError::new("create", &link))?;
+    }
+    Ok(())
 }
 
 fn edited(text: &str, names: &BTreeMap<String, IpAddr>) -> String {

@@ -1,8 +1,15 @@
 //! Network interfaces of this host.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+    os::fd::AsRawFd as _,
+};
 
-use nix::ifaddrs::getifaddrs;
+use nix::{
+    ifaddrs::getifaddrs,
+    sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket},
+};
 
 /// Addresses of all interfaces but the loopback. None where the kernel does not tell.
 pub(crate) fn addresses() -> BTreeSet<IpAddr> {
@@ -28,4 +35,38 @@ pub(crate) fn interface_of(address: IpAddr) -> Option<String> {
             own.is_some_and(|own| IpAddr::V4(own.ip()) == address)
         })
         .map(|interface| interface.interface_name)
+}
+
+/// Tells the neighbours that an address is at this interface now, with a gratuitous ARP request. A link without broadcasts has none to tell.
+pub(crate) fn announce(interface: &str, address: Ipv4Addr) -> nix::Result<()> {
+    let link = getifaddrs()?
+        .filter(|one| one.interface_name == interface)
+        .find_map(|one| {
+            Some((
+                one.address?.as_link_addr()?.addr()?,
+                *one.broadcast?.as_link_addr()?,
+            ))
+        });
+    let Some((own, everyone)) = link else {
+        return Ok(());
+    };
+    // ARP, for Ethernet and IPv4, with their lengths; a request.
+    const HEADER: [u8; 10] = [8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
+    let frame = [
+        &[0xff; 6][..],
+        &own,
+        &HEADER,
+        &own,
+        &address.octets(),
+        &[0; 6],
+        &address.octets(),
+    ]
+    .concat();
+    let packets = socket(
+        AddressFamily::Packet,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        None,
+    )?;
+    sendto(packets.as_raw_fd(), &frame, &everyone, MsgFlags::empty()).map(drop)
 }

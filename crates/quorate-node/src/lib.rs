@@ -43,6 +43,7 @@ mod overload;
 mod packets;
 mod paths;
 mod priority;
+mod probes;
 mod process;
 mod pull;
 mod random;

@@ -135,7 +135,7 @@ pub(crate) async fn set(
         )
     })?;
     durable::write_if_different(&paths.state(RULES), text.as_bytes(), 0o600)?;
-    durable::write_if_different(&paths.unit(UNIT), unit().as_bytes(), 0o644)?;
+    durable::write_if_different(&paths.unit(UNIT), unit(paths).as_bytes(), 0o644)?;
     for args in [
         ["daemon-reload"].as_slice(),
         &["enable", UNIT],
@@ -206,9 +206,9 @@ pub(crate) fn rules(rule: &OldAddressRule) -> Option<String> {
     ))
 }
 
-fn unit() -> String {
+fn unit(paths: &Paths) -> String {
     let description = "Who comes by the old address of this cluster's API";
-    packets::unit(description, RULES, TABLE)
+    packets::unit(paths, description, RULES, TABLE)
 }
 
 #[cfg(test)]

@@ -208,7 +208,11 @@ fn taken_out_of_nft(json: &str) -> String {
 }
 
 /// The systemd unit that loads a table at boot, from the file `rules` in Quorate's state.
-pub(crate) fn unit(description: &str, rules: &str, table: &str) -> String {
+pub(crate) fn unit(paths: &Paths, description: &str, rules: &str, table: &str) -> String {
+    let load = match (paths.has_selinux(), loader(paths, rules)) {
+        (true, script) => format!("/bin/sh -c '{script}'"),
+        (false, command) => format!("/usr/bin/env {command}"),
+    };
     format!(
         "# Written by Quorate; changes are overwritten.\n\
          [Unit]\n\
@@ -221,12 +225,20 @@ pub(crate) fn unit(description: &str, rules: &str, table: &str) -> String {
          [Service]\n\
          Type=oneshot\n\
          RemainAfterExit=yes\n\
-         ExecStart=/usr/bin/env nft -f /var/lib/quorate/{rules}\n\
-         ExecReload=/usr/bin/env nft -f /var/lib/quorate/{rules}\n\
+         ExecStart={load}\n\
+         ExecReload={load}\n\
          ExecStop=-/usr/bin/env nft delete table ip {table}\n\n\
          [Install]\n\
          WantedBy=multi-user.target\n"
     )
+}
+
+/// The shell command in a unit that loads a file of rules. SELinux does not let `nft` read below `/var/lib`, so there it gets them as an argument.
+pub(crate) fn loader(paths: &Paths, rules: &str) -> String {
+    match paths.has_selinux() {
+        true => format!("nft \"$$(cat /var/lib/quorate/{rules})\""),
+        false => format!("nft -f /var/lib/quorate/{rules}"),
+    }
 }
 
 #[cfg(test)]

@@ -27,6 +27,11 @@ impl Paths {
         self.root == Path::new("/")
     }
 
+    /// Whether SELinux is on. A permissive host may be enforcing after its next boot.
+    pub(crate) fn has_selinux(&self) -> bool {
+        self.at("/sys/fs/selinux/enforce").exists()
+    }
+
     /// The actual path for an absolute path of the machine.
     pub fn at(&self, absolute: impl AsRef<Path>) -> PathBuf {
         let path = absolute.as_ref();

@@ -102,6 +102,9 @@ impl Session {
             Call::Images(question) => Box::pin(crate::registries::answer(&self.paths, *question))
                 .await
                 .map(Answer::Images),
+            Call::Ports(question) => Ok(Answer::Ports(
+                Box::pin(crate::probes::answer(question)).await,
+            )),
             Call::Claim(claim) => self.claim(*claim),
             Call::Release(fence) => self.release(fence),
             Call::Recipient => Ok(Answer::Recipient(self.identity().recipient())),
@@ -436,6 +439,7 @@ mod tests {
             swap: false,
             lacks_runc: false,
             lacks_ctr: false,
+            system: None,
             lacks_etcdutl: false,
             lacks_package_manager: false,
             enforces_selinux: false,

@@ -63,7 +63,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
         share: Some(Share {
             intact: intact(paths, &note)?,
             redirects: packets::has_table(TABLE)?,
-            lacks_watchdog: durable::read_text(&paths.unit(WATCHDOG))? != Some(watchdog())
+            lacks_watchdog: durable::read_text(&paths.unit(WATCHDOG))? != Some(watchdog(paths))
                 || durable::read_text(&paths.at(CHECK))? != Some(check(note.own)),
             active: false,
             holds: interfaces::addresses().contains(&note.address),
@@ -109,7 +109,7 @@ pub(crate) fn with_unit(
 pub(crate) fn files(paths: &Paths, note: &Note) -> [(std::path::PathBuf, String, u32); 5] {
     [
         (paths.state(RULES), rules(note), 0o600),
-        (paths.unit(RULES_UNIT), rules_unit(), 0o644),
+        (paths.unit(RULES_UNIT), rules_unit(paths), 0o644),
         (paths.at(CHECK), check(note.own), 0o755),
         (paths.at(CONFIG), config(note), 0o644),
         (paths.unit(UNIT), unit(), 0o644),
@@ -215,15 +215,16 @@ fn rules(note: &Note) -> String {
     )
 }
 
-fn rules_unit() -> String {
+fn rules_unit(paths: &Paths) -> String {
     let description =
         "What comes for the shared address of this cluster's API goes to the balancer here";
-    packets::unit(description, RULES, TABLE)
+    packets::unit(paths, description, RULES, TABLE)
 }
 
 /// The unit that loads the rules again. It is not among [`files`], because the hosts of earlier releases are intact without it. keepalived's own
 /// check is not used for this: if `nft` failed on all hosts, none would hold the address.
-pub(crate) fn watchdog() -> String {
+pub(crate) fn watchdog(paths: &Paths) -> String {
+    let load = packets::loader(paths, RULES);
     format!(
         "# Written by Quorate; changes are overwritten.\n\
          [Unit]\n\
@@ -231,7 +232,7 @@ pub(crate) fn watchdog() -> String {
          After={RULES_UNIT}\n\
          PartOf={UNIT}\n\n\
          [Service]\n\
-         ExecStart=/bin/sh -c 'while :; do nft list table ip {TABLE} 2>/dev/null | grep -q redirect || nft -f /var/lib/quorate/{RULES}; sleep 2; done'\n\
+         ExecStart=/bin/sh -c 'while :; do nft list table ip {TABLE} 2>/dev/null | grep -q redirect || {load}; sleep 2; done'\n\
          LimitCORE=0\n\
          Restart=always\n\n\
          [Install]\n\

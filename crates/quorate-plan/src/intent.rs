@@ -140,6 +140,7 @@ impl Intent {
                 network: NetworkSpec {
                     cni,
                     without_kube_proxy: spec.network.without_kube_proxy,
+                    open_ports_for: Vec::new(),
                     pods: spec.network.pods.clone(),
                     services: spec.network.services.clone(),
                 },
@@ -276,6 +277,9 @@ pub enum Goal {
         pause_after: Option<NodeName>,
         /// Number of workers at a time.
         parallel: NonZeroUsize,
+        /// Certificates are not renewed.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_certificates: bool,
     },
     /// All control-plane nodes take backups.
     ScheduleBackups {
@@ -446,8 +450,12 @@ impl fmt::Display for Goal {
             Self::Upgrade {
                 pause_after,
                 parallel,
+                keeps_certificates,
             } => {
                 f.write_str("upgrade")?;
+                if *keeps_certificates {
+                    f.write_str(" --keep-certificates")?;
+                }
                 pause_after
                     .iter()
                     .try_for_each(|node| write!(f, " --pause-after {node}"))?;

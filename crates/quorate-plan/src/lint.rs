@@ -390,6 +390,11 @@ impl<'a> Reader<'a> {
             | HostState::FilesRestored(_)
             | HostState::KubeletCredentials(_)
             | HostState::SingleHolder(_)
+            | HostState::UpgradeCertificates(_)
+            | HostState::FlannelAddresses(_)
+            | HostState::AddressTested(_)
+            | HostState::PortsOpened(_)
+            | HostState::Nftables(_)
             | HostState::UnitsStarted(_)
             | HostState::OldAddress(_) => {}
         }

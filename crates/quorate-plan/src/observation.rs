@@ -25,6 +25,7 @@ mod restore;
 mod sharing;
 mod static_pods;
 mod stray;
+mod system;
 mod volume;
 
 use std::{
@@ -68,6 +69,7 @@ pub use old_address::{OldAddress, OldAddressRule};
 pub use pki::{Certificate, Pki};
 pub use sharing::{Share, Sharing};
 pub use static_pods::StaticPod;
+pub use system::{Firewall, Nft, System};
 pub use volume::{EtcdVolume, OwnVolume, VolumeContent, VolumeMark};
 
 /// One observation of all machines.
@@ -451,6 +453,9 @@ pub struct Machine {
     /// Whether both apt and dnf are known to be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_package_manager: bool,
+    /// See [`HostFacts::system`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<Box<System>>,
     /// Whether SELinux is known to be enforcing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enforces_selinux: bool,

@@ -3,9 +3,11 @@
 //! Start at [`OPENINGS`]. The rules of the Terraform modules (`ports.json`) and the page `docs/reference/ports.md` are generated from it. The
 //! preflight checks use it to find ports that are in use on a host.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
-use crate::spec::Role;
+use serde::{Deserialize, Serialize};
+
+use crate::spec::{Cni, Role, Spec};
 
 /// The port of a load balancer on a control-plane node. kube-apiserver uses its own port on every address of the host.
 pub const BALANCER_ON_CONTROL_PLANE: u16 = 7443;
@@ -68,7 +70,8 @@ impl fmt::Display for Party {
 }
 
 /// The protocol above IP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Protocol {
     /// TCP.
     Tcp,
@@ -88,6 +91,16 @@ impl Protocol {
             Self::Udp => "udp",
             Self::Vrrp => "112",
             Self::IpInIp => "4",
+        }
+    }
+
+    /// `TCP 2380`, or `VRRP`.
+    pub fn with(self, port: u16) -> String {
+        match self {
+            Self::Tcp => format!("TCP {port}"),
+            Self::Udp => format!("UDP {port}"),
+            Self::Vrrp => "VRRP".to_owned(),
+            Self::IpInIp => "IP in IP".to_owned(),
         }
     }
 
@@ -302,6 +315,38 @@ pub fn between(
             && row.to.includes(to)
             && row.when.is_none_or(|feature| features.contains(&feature))
     })
+}
+
+/// The ports without which this cluster does not work, from a machine of one role to one of another.
+pub fn essential(spec: &Spec, from: Role, to: Role) -> impl Iterator<Item = (Protocol, u16)> {
+    let is_used = |row: &&Opening| match row.when {
+        Some(Feature::Vxlan) => spec.network.cni == Cni::Flannel,
+        // Its other rows are about the shared address, not that of the machine.
+        Some(Feature::SharedAddress) => {
+            spec.shared_address().is_some() && row.protocol == Protocol::Vrrp
+        }
+        _ => row.first == row.last,
+    };
+    let rows = between(from, to, &[Feature::Vxlan, Feature::SharedAddress]).filter(is_used);
+    rows.map(move |row| {
+        (
+            row.protocol,
+            if to == Role::Balancer {
+                spec.endpoint.port
+            } else {
+                row.first
+            },
+        )
+    })
+}
+
+/// A test of one port of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Probe {
+    /// The protocol.
+    pub protocol: Protocol,
+    /// The host's address, and the port.
+    pub to: SocketAddr,
 }
 
 /// `ports.json` of the Terraform modules: one line for each row.

@@ -14,6 +14,7 @@ use crate::{
     certificates::{Question, Reply},
     claim::{Claim, Fence},
     observation::{Fencing, HostReport, Look},
+    ports::Probe,
     refusal::Refusal,
     spec::Proxy,
     state::Difference,
@@ -85,6 +86,16 @@ pub enum ImageQuestion {
     },
 }
 
+/// A host's part in a test of ports. It changes nothing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PortQuestion {
+    /// Open these TCP connections, and send a few packets of the other protocols.
+    Send(Vec<Probe>),
+    /// Wait for those packets. Their sender cannot tell whether they arrive.
+    Receive(Vec<Probe>),
+}
+
 /// A request from the operator's machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -95,6 +106,8 @@ pub enum Call {
     Logs,
     /// Answer a question about images. Ends with [`Answer::Images`] or [`Answer::Failed`].
     Images(Box<ImageQuestion>),
+    /// Test ports. Ends with [`Answer::Ports`].
+    Ports(PortQuestion),
     /// Take the lock with a new fencing token. Ends with [`Answer::Claimed`] or [`Answer::Refused`].
     Claim(Box<Claim>),
     /// Release the lock, because the operation has ended. Its token stays the highest one. Ends with [`Answer::Claimed`].
@@ -138,6 +151,8 @@ pub enum Answer {
     Logs(BTreeMap<String, String>),
     /// To [`Call::Images`]: the images that were asked for, each with the cause.
     Images(BTreeMap<String, String>),
+    /// To [`Call::Ports`]: the probes that failed.
+    Ports(Vec<Probe>),
     /// To [`Call::Claim`] and [`Call::Release`]: the current state of the fencing token and the lock.
     Claimed(Box<Fencing>),
     /// To [`Call::Recipient`] and [`Call::Ticket`].

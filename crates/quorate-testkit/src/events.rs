@@ -436,7 +436,7 @@ fn set(world: &mut World, host: &NodeName, setting: &str) {
         // The certificate authority that Quorate's own files have, and the one in a kubelet's files.
         "authority" => machine.disk.pki.authority = given.map(Into::into),
         "cluster-ca" => machine.disk.pki.cluster_ca = given.map(Into::into),
-        _ => panic!("a host has no `{key}`"),
+        _ => world.set_system(host, key, value),
     }
 }
 
@@ -461,6 +461,7 @@ fn leave_behind(world: &mut World, words: &[&str]) {
     match words {
         ["node", name, at] => {
             let object = Node {
+                other_flannel_address: None,
                 ready: false,
                 reason: "Kubelet stopped posting node status.".into(),
                 pressures: BTreeSet::new(),

@@ -190,6 +190,7 @@ impl Cluster {
                     Cni::None
                 },
                 without_kube_proxy: false,
+                open_ports_for: Vec::new(),
                 pods: "10.244.0.0/16".into(),
                 services: "10.96.0.0/12".into(),
             },

@@ -278,6 +278,14 @@ impl Hosts for &Fake {
         Ok(())
     }
 
+    async fn probe(
+        &self,
+        _on: &NodeName,
+        _question: quorate_plan::wire::PortQuestion,
+    ) -> Result<Vec<quorate_plan::ports::Probe>, HostError> {
+        Ok(Vec::new())
+    }
+
     async fn ask_about_images(
         &self,
         on: &NodeName,

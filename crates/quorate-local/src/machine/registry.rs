@@ -157,6 +157,7 @@ impl Registry {
                 // Something else has changed the value since our change. Keep the original value from before the first
                 // cluster.
                 Some(known) => known.to = planned.to.clone(),
+                None if planned.what == settings::Setting::BridgeModule => {}
                 None => self.content.changes.push(planned.clone()),
             }
             self.save()?;

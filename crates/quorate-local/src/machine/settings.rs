@@ -27,12 +27,15 @@ pub enum Setting {
     Sysctl(String),
     /// With cgroup v2: the controllers that the root cgroup enables for its children. The value is a list of names.
     CgroupControllers,
+    /// The kernel module `br_netfilter`. It stays loaded, because other programs may have begun to use it. The kernel loads all others on demand.
+    BridgeModule,
 }
 
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Setting::Sysctl(name) => f.pad(name),
+            Setting::BridgeModule => f.pad(BRIDGE_MODULE),
             Setting::CgroupControllers => f.pad("cgroup.subtree_control"),
         }
     }
@@ -78,12 +81,15 @@ struct Seen {
     ip_forward: Option<u64>,
     /// Whether bridged IPv4 frames pass the machine's iptables rules; `None` if the kernel does not support that.
     bridge_filter: Option<u64>,
+    /// Whether `br_netfilter` is neither built in nor loaded.
+    lacks_bridge_module: bool,
     /// What filters forwarded packets on the machine; only read if `bridge_filter` is 1.
     forward_filter: Option<String>,
     /// With cgroup v2: controllers that hosts need and the root cgroup does not enable for its children.
     controllers: Vec<String>,
 }
 
+const BRIDGE_MODULE: &str = "br_netfilter";
 const FORWARD: &str = "net.ipv4.ip_forward";
 const BRIDGE_FILTER: &str = "net.bridge.bridge-nf-call-iptables";
 const INSTANCES: &str = "fs.inotify.max_user_instances";
@@ -94,6 +100,11 @@ impl Seen {
         let number =
             |name| Ok::<_, Error>(sysctl(name)?.and_then(|value| value.parse::<u64>().ok()));
         let bridge_filter = number(BRIDGE_FILTER)?;
+        if bridge_filter.is_none()
+            && program::run("modprobe", ["--dry-run", BRIDGE_MODULE]).is_err()
+        {
+            return Err(Error::NoBridgeModule);
+        }
         let forward_filter = match bridge_filter {
             Some(1) => forward_filter()?,
             _ => None,
@@ -105,6 +116,7 @@ impl Seen {
             ip_forward: number(FORWARD)?,
             bridge_filter,
             forward_filter,
+            lacks_bridge_module: bridge_filter.is_none(),
             controllers: controllers.map(|(_, missing)| missing).unwrap_or_default(),
         })
     }
@@ -145,6 +157,14 @@ fn plan(seen: &Seen, uplink: Uplink) -> Vec<Change> {
         let why = format!("frames between hosts would pass the machine's own filter ({filter})");
         change(sysctl(BRIDGE_FILTER), "1".to_owned(), "0".to_owned(), &why);
     }
+    if seen.lacks_bridge_module {
+        change(
+            Setting::BridgeModule,
+            "not loaded".to_owned(),
+            "loaded".to_owned(),
+            "Flannel and kube-proxy need it, and hosts cannot load modules",
+        );
+    }
     if !seen.controllers.is_empty() {
         let list = seen.controllers.join(" ");
         change(
@@ -167,6 +187,13 @@ pub(crate) fn make(change: &Change) -> Result<()> {
     match &change.what {
         Setting::Sysctl(name) => set_sysctl(name, &change.to),
         Setting::CgroupControllers => set_controllers(&change.to, '+'),
+        Setting::BridgeModule => {
+            program::run("modprobe", [BRIDGE_MODULE])?;
+            // The machine's own bridges stay unfiltered, as they were. Each host has its own copy of these settings.
+            ["arptables", "iptables", "ip6tables"]
+                .iter()
+                .try_for_each(|kind| set_sysctl(&format!("net.bridge.bridge-nf-call-{kind}"), "0"))
+        }
     }
 }
 
@@ -178,6 +205,7 @@ pub(crate) fn put_back(change: &Change) -> Result<bool> {
             Some(value) => Ok(value == change.from),
             None => Ok(true),
         },
+        Setting::BridgeModule => Ok(false),
         // Another program's cgroup may use a controller now: then the kernel keeps it enabled, and this does not fail.
         Setting::CgroupControllers => match set_controllers(&change.to, '-') {
             Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::ResourceBusy => {
@@ -257,6 +285,7 @@ mod tests {
 
     fn fresh() -> Seen {
         Seen {
+            lacks_bridge_module: false,
             inotify_instances: Some(128),
             inotify_watches: Some(192_536),
             ip_forward: Some(0),

@@ -44,7 +44,7 @@ impl<'a> EtcdPrograms<'a> {
         image: &str,
         folder: &Path,
     ) -> Result<Self, ActionError> {
-        copy_programs(paths, tools, image, &NAMES, folder).await?;
+        copy_programs(tools, image, &NAMES, folder).await?;
         add_etcdutl(paths, tools, image, folder).await?;
         Ok(Self::in_folder(paths, tools, folder))
     }
@@ -177,7 +177,7 @@ async fn add_etcdutl(
    "add that image to your mirror, or install `etcdutl` of etcd 3.6 in /usr/local/bin",
   ))?;
     }
-    copy_programs(paths, tools, &other, &["etcdutl"], folder).await
+    copy_programs(tools, &other, &["etcdutl"], folder).await
 }
 
 /// Checks that the certificates of a temporary etcd and its client have not expired. `next` is the advice if they have.
@@ -219,9 +219,11 @@ mod tests {
 
     /// Stands in for containerd with the two official images. Each program contains the name of its image.
     const CTR: &str = r#"#!/bin/sh
+layer=$(dirname "$0")/layer
 case $4 in
-mount) mkdir -p "$6/usr/local/bin"; cd "$6/usr/local/bin"; echo "$5" >etcd; case $5 in *3.6.5-0) echo "$5" >etcdutl; esac ;;
-unmount) rm -r "${6:?}/usr" ;;
+create) mkdir -p "$layer/usr/local/bin"; cd "$layer/usr/local/bin"; echo "$5" >etcd; case $5 in *3.6.5-0) echo "$5" >etcdutl; esac ;;
+mounts) echo "mount -t overlay overlay / -o upperdir=/u,lowerdir=$layer.top:$layer,index=off" ;;
+delete) rm -r "$layer" ;;
 *) echo example.org/etcd:3.6.5-0 ;;
 esac
 "#;

@@ -20,12 +20,13 @@ impl Act for state::BackupsScheduled {
         };
         let (paths, binary) = (work.paths, &self.binary);
         load_balancer::check(&paths.binaries().join(format!("quorate-{binary}")), binary)?;
+        let program = crate::binary::install(paths, binary)?;
         let head = "# Written by Quorate; changes are overwritten.\n[Unit]\nDescription=Verified backup of the Kubernetes control plane\n";
         // `User` sets HOME, where AWS's profiles are. The time limit is an hour for the turn, and two for the backup.
         let service = format!(
             "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\nUser=root\n\
-             ExecStart=/var/lib/quorate/bin/quorate-{binary} node scheduled-backup\n\
-             ExecStopPost=/var/lib/quorate/bin/quorate-{binary} node after-scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
+             ExecStart={program} node scheduled-backup\n\
+             ExecStopPost={program} node after-scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
         );
         let hours = match schedule.every_hours {
             24 => "00".to_owned(),

@@ -13,11 +13,12 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate_plan::{Permit, state};
+use quorate_plan::{Permit, kubeadm::Peer, state};
 use serde_json::Value;
 
 use super::{Act, TOOL_WITHIN, Work, own_api};
 use crate::{
+    archive_dir::ArchiveDir,
     command::Command,
     durable::{self, FileError},
     error::ActionError,
@@ -43,7 +44,7 @@ impl Act for state::CertificatesRenewed {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let expiring = self.expiring(work.paths)?;
         if !expiring.is_empty() {
-            renew(work, self).await?;
+            renew(work, &self.node).await?;
             let still = self.expiring(work.paths)?;
             if let Some(file) = still.first() {
                 return Err(ActionError::new(
@@ -56,6 +57,17 @@ impl Act for state::CertificatesRenewed {
             }
         }
         restart(work).await
+    }
+}
+
+impl Act for state::UpgradeCertificates {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        renew(work, &self.node).await?;
+        Ok(durable::write(
+            &work.paths.state(facts::maintenance::RENEWED),
+            b"",
+            0o600,
+        )?)
     }
 }
 
@@ -79,27 +91,58 @@ impl Expiring for state::CertificatesRenewed {
     }
 }
 
-async fn renew(work: &Work<'_>, wanted: &state::CertificatesRenewed) -> Result<(), ActionError> {
+async fn renew(work: &Work<'_>, node: &Peer) -> Result<(), ActionError> {
     let paths = work.paths;
-    let config = config(work, wanted).await;
+    let config = config(work, node).await;
     // It is on the file system on which the certificates are, so that they can be renamed into place.
     let root = paths.kubernetes(".quorate-renewal");
     removal::remove_folder(&root)?;
     durable::private_folder(&root)?;
     copy_to(paths, &root)?;
+    // Reading certificates includes a look at the processes.
+    durable::private_folder(&root.join("proc"))?;
     durable::write(&root.join("config.yaml"), config.as_bytes(), 0o600)?;
     let kubeadm = Command::new("kubeadm", TOOL_WITHIN)
         .args(["certs", "renew", "all", "--config=/config.yaml"])
         .arg("--rootfs")
         .arg(&root);
     work.tools.run(kubeadm).await?;
-    for file in changed(paths, &root)? {
+    let mut files = changed(paths, &root)?;
+    // An owner may have issued certificates for longer than kubeadm does.
+    let (old, new) = (
+        facts::certificates(paths)?.certificates,
+        facts::certificates(&Paths::below(&root))?.certificates,
+    );
+    files.retain(|file| {
+        let name = file.replace(".key", ".crt");
+        old.get(&name)
+            .zip(new.get(&name))
+            .is_none_or(|(old, new)| old.not_after <= new.not_after)
+    });
+    keep(work, &files)?;
+    for file in files {
         durable::rename(&below(&root, &file), &paths.kubernetes(&file))?;
         if !file.ends_with(".key") {
             work.progress.say(format!("renewed {file}"));
         }
     }
     Ok(removal::remove_folder(&root)?)
+}
+
+/// Archives copies of files that are about to be replaced.
+fn keep(work: &Work<'_>, files: &Files) -> Result<(), FileError> {
+    const FOLDER: &str = "/etc/kubernetes/before-renewal";
+    for file in files {
+        let content = zeroize::Zeroizing::new(
+            durable::read(&work.paths.kubernetes(file))?.unwrap_or_default(),
+        );
+        durable::write(&work.paths.at(FOLDER).join(file), &content, 0o600)?;
+    }
+    if let Some(place) = ArchiveDir::new(work.paths).take(FOLDER)? {
+        work.progress
+            .say(format!("the old files are in {}", place.display()));
+    }
+    Ok(())
 }
 
 /// The place of a file of `/etc/kubernetes` below another root.
@@ -153,8 +196,7 @@ fn changed(paths: &Paths, root: &Path) -> Result<Files, FileError> {
 }
 
 /// kubeadm's configuration. The cluster's own one has the period and the algorithm of its certificates. Without an API, kubeadm's defaults are used.
-async fn config(work: &Work<'_>, wanted: &state::CertificatesRenewed) -> String {
-    let node = &wanted.node;
+async fn config(work: &Work<'_>, node: &Peer) -> String {
     let of_node = format!(
         "apiVersion: {CONFIG_VERSION}\nkind: InitConfiguration\n\
          localAPIEndpoint: {{ advertiseAddress: {:?} }}\nnodeRegistration: {{ name: {:?} }}\n",

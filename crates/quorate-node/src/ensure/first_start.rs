@@ -107,7 +107,7 @@ async fn of_image(
 ) -> Result<Option<PathBuf>, ActionError> {
     durable::private_folder(folder)?;
     let image = canonical(&manifest.image);
-    let copied = copy_programs(work.paths, work.tools, &image, &["etcd"], folder).await;
+    let copied = copy_programs(work.tools, &image, &["etcd"], folder).await;
     if let Err(error) = copied {
         let why = shown::chain(&error);
         work.progress.say(format!(

@@ -27,7 +27,8 @@ impl Act for state::LoadBalancer {
         let program = work.paths.binaries().join(format!("quorate-{binary}"));
         check(&program, binary)?;
         let configured = configure(work.paths, listen)?;
-        let text = unit(work.tools, &program, binary).await?;
+        let runs = crate::binary::install(work.paths, binary)?;
+        let text = unit(work.tools, &program, binary, &runs).await?;
         let renewed = durable::write_if_different(&work.paths.unit(UNIT), text.as_bytes(), 0o644)?;
         let systemctl = |args: &[&str]| {
             work.tools
@@ -69,13 +70,17 @@ pub(super) fn check(program: &Path, binary: &str) -> Result<(), ActionError> {
 }
 
 /// The systemd unit of the load balancer, from `program`, which is the binary that the unit runs.
-async fn unit(tools: &Tools, program: &Path, binary: &str) -> Result<String, ActionError> {
-    let runs = format!("/var/lib/quorate/bin/quorate-{binary}");
+async fn unit(
+    tools: &Tools,
+    program: &Path,
+    binary: &str,
+    runs: &str,
+) -> Result<String, ActionError> {
     let ask = Command::new(program.to_string_lossy(), TOOL_WITHIN).args([
         "lb",
         "unit",
         "--program",
-        &runs,
+        runs,
         "--config",
         "/etc/quorate/lb.json",
     ]);
@@ -154,7 +159,7 @@ mod tests {
             std::fs::set_permissions(&program, run).unwrap();
         };
         let tools = Tools::default();
-        let ask = || unit(&tools, &program, "abc");
+        let ask = || unit(&tools, &program, "abc", "/var/lib/quorate/bin/quorate-abc");
         script(r#"printf '%s\n' "[Service]" "ExecStart=$4 $1 run $5 $6""#);
         assert_eq!(
             ask().await.unwrap(),

@@ -3,6 +3,7 @@
 //! Every action first checks the current state, and changes only what differs. It may be killed at any point and requested again. Files are written
 //! to a staging path and then renamed, keys before their certificates.
 
+mod address_tested;
 mod api_server;
 mod authority;
 mod backed_up;
@@ -33,6 +34,7 @@ mod etcd_member;
 mod etcd_volume;
 mod files_restored;
 mod first_start;
+mod flannel_addresses;
 mod guarded;
 mod images;
 mod keepalived;
@@ -49,11 +51,13 @@ mod member_removed;
 mod members;
 mod network;
 mod network_pods;
+mod nftables;
 mod node_deleted;
 mod official;
 mod old_address;
 mod packages;
 mod pod_subnet;
+mod ports_opened;
 mod prepared;
 mod proxy;
 mod rebooted;

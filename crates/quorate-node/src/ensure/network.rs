@@ -8,7 +8,7 @@ use quorate_plan::{
 };
 use serde_json::Value;
 
-use super::{ANSWER_WITHIN, Act, Work, network_pods, note, own_api};
+use super::{ANSWER_WITHIN, Act, Work, flannel_addresses, network_pods, note, own_api};
 use crate::{
     bundle::{Manifest, Role},
     clients::present,
@@ -47,7 +47,12 @@ impl Act for state::Network {
                     None => of_bundle(work)?,
                 };
                 let text = render(&text, pods, image, there.as_ref().is_some_and(has_nftables));
+                let interface = format!(
+                    "- {}\n            {FIRST_VARIABLE}",
+                    flannel_addresses::variable()
+                );
                 at_the_endpoint(&text, &work.claim.intent.spec.endpoint)
+                    .replace(FIRST_VARIABLE, &interface)
             }
             PodNetwork::Manifest { text, .. } => text.clone(),
         };
@@ -59,8 +64,14 @@ impl Act for state::Network {
         work.progress
             .say(format!("applied {} objects", applied.len()));
         if let PodNetwork::Flannel { .. } = network {
-            let pods = "/apis/apps/v1/namespaces/kube-flannel/daemonsets/kube-flannel-ds";
-            network_pods::renew_tokens(work, &client, Owner::Flannel, pods).await?;
+            network_pods::renew_tokens(
+                work,
+                &client,
+                Owner::Flannel,
+                flannel_addresses::DAEMON_SET,
+            )
+            .await?;
+            flannel_addresses::record(&client).await?;
         }
         for set in applied.iter().filter(|object| object.kind == "DaemonSet") {
             ready(work, &client, set).await?;

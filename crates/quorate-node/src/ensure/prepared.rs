@@ -12,13 +12,11 @@ use crate::{
     facts::{
         self,
         machine::{SYSCTL_FILE, parse_sysctls, sysctl, sysctl_path},
+        system::{BRIDGE_MODULE, MODULES_FILE, has_bridge_module},
     },
     hosts_file,
     paths::Paths,
 };
-
-/// Kernel modules to load at boot, because some settings exist only with them.
-const MODULES_FILE: &str = "/etc/modules-load.d/90-quorate.conf";
 
 impl Act for state::Prepared {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
@@ -49,24 +47,20 @@ fn place_mark(paths: &Paths, mark: &HostMark) -> Result<(), ActionError> {
     }
 }
 
-/// Loads the module for bridge settings, which do not exist without it.
+/// Loads the module for bridge settings, now and at every boot.
 async fn modules(work: &Work<'_>, sysctls: &BTreeMap<String, String>) -> Result<(), ActionError> {
-    let missing = |name: &str| !sysctl_path(work.paths, name).exists();
-    if sysctls
-        .keys()
-        .any(|name| name.starts_with("net.bridge.") && missing(name))
-    {
-        let load = Command::new("modprobe", TOOL_WITHIN).arg("br_netfilter");
-        work.tools.run(load).await.map_err(|err| {
-            ActionError::because(
-                "cannot load the kernel module br_netfilter, which kube-proxy's rules need",
-                err.to_string(),
-                "install the kernel's modules (RHEL 10: `dnf install kernel-modules-extra`); for local hosts run `modprobe br_netfilter` on the \
-                 machine itself",
-            )
-        })?;
-        durable::write_if_different(&work.paths.at(MODULES_FILE), b"br_netfilter\n", 0o644)?;
+    // The step for a node that has joined does not name the setting.
+    let is_own_node = !sysctls.is_empty() && facts::Installed::read(work.paths)?.is_some();
+    if !is_own_node && !sysctls.keys().any(|name| name.starts_with("net.bridge.")) {
+        return Ok(());
     }
+    if !has_bridge_module(work.paths) {
+        let load = Command::new("modprobe", TOOL_WITHIN).arg(BRIDGE_MODULE);
+        work.tools.run(load).await.map_err(|err| ActionError::because(
+                "cannot load the kernel module br_netfilter, which kube-proxy's rules need", err.to_string(),
+                "install the running kernel's modules (RHEL 10: `dnf install kernel-modules-extra-$(uname -r)`), and look for a rule against it in /etc/modprobe.d"))?;
+    }
+    durable::write_if_different(&work.paths.at(MODULES_FILE), b"br_netfilter\n", 0o644)?;
     Ok(())
 }
 

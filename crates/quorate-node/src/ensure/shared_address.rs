@@ -119,7 +119,11 @@ async fn place(work: &Work<'_>, before: Option<&Note>, note: &Note) -> Result<()
     for (path, text, mode) in files(work.paths, note) {
         renewed |= durable::write_if_different(&path, text.as_bytes(), mode)?;
     }
-    durable::write_if_different(&work.paths.unit(WATCHDOG), watchdog().as_bytes(), 0o644)?;
+    durable::write_if_different(
+        &work.paths.unit(WATCHDOG),
+        watchdog(work.paths).as_bytes(),
+        0o644,
+    )?;
     open_folder(work.paths)?;
     let systemctl = |args: &[&str]| {
         work.tools

@@ -12,7 +12,9 @@ use nix::unistd::syncfs;
 use crate::{durable::FileError, paths::Paths};
 
 /// The folders in which those programs configure a node.
-const FOLDERS: [&str; 7] = [
+const FOLDERS: [&str; 9] = [
+    "/etc/firewalld/zones",
+    "/etc/ufw",
     "/etc/kubernetes",
     "/etc/kubernetes/pki",
     "/etc/systemd/system/multi-user.target.wants",

@@ -348,6 +348,7 @@ fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
             .filter_map(|address| address["address"].as_str()?.parse().ok())
             .collect(),
         heartbeat: None,
+        other_flannel_address: super::objects::other_flannel_address(object),
     };
     Ok((name, node))
 }

@@ -34,6 +34,10 @@ pub(crate) fn look(paths: &Paths) -> Result<Option<Box<ScheduledBackups>>, FileE
     own.enabled = paths.unit("timers.target.wants").join(TIMER).is_symlink()
         && has_content(&paths.unit(TIMER))?
         && has_content(&paths.unit(SERVICE))?;
+    let service = durable::read_text(&paths.unit(SERVICE))?.unwrap_or_default();
+    if paths.is_host() && !crate::binary::is_startable(paths, &service, &own.binary) {
+        own.binary.clear();
+    }
     own.failure = durable::read_text(&paths.state(FAILURE))?;
     Ok(Some(own))
 }

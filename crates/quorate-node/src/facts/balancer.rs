@@ -12,7 +12,7 @@ use quorate_plan::{
 };
 use serde::Deserialize;
 
-use super::{certificate_digest, no_answer, patience, usable};
+use super::{certificate_digest, no_answer, patience};
 use crate::{
     balancer::{SOCKET, Status, status},
     durable::{self, FileError},
@@ -109,12 +109,11 @@ fn ca(paths: &Paths, config: &Config) -> Result<Option<String>, FileError> {
     }
 }
 
-/// The hash in the name of the binary that the unit starts. Empty if that is not a Quorate binary, or is lost.
+/// The hash in the name of the binary that the unit starts. Empty if that is not a Quorate binary, is lost, or is where SELinux forbids it.
 fn binary(paths: &Paths) -> Result<String, FileError> {
     let unit = durable::read_text(&paths.unit("quorate-lb.service"))?.unwrap_or_default();
     let hash = binary_of_unit(&unit).unwrap_or_default();
-    let is_lost =
-        paths.is_host() && !usable::has_content(&paths.binaries().join(format!("quorate-{hash}")))?;
+    let is_lost = paths.is_host() && !crate::binary::is_startable(paths, &unit, hash);
     Ok(if is_lost {
         String::new()
     } else {
@@ -129,7 +128,9 @@ pub(super) fn needed_files(paths: &Paths) -> Result<Vec<String>, FileError> {
         return Ok(Vec::new());
     };
     let unit = durable::read_text(&paths.at(UNIT))?.unwrap_or_default();
-    let program = binary_of_unit(&unit).map(|hash| format!("/var/lib/quorate/bin/quorate-{hash}"));
+    let program = binary_of_unit(&unit)
+        .and(program_of(&unit))
+        .map(str::to_owned);
     let ca = config.health.ca_file.map(|file| file.display().to_string());
     Ok([Some(UNIT.to_owned()), program, ca]
         .into_iter()
@@ -139,11 +140,17 @@ pub(super) fn needed_files(paths: &Paths) -> Result<Vec<String>, FileError> {
 
 /// The hash in the name of the program that this unit starts, if it is a Quorate binary.
 pub(crate) fn binary_of_unit(unit: &str) -> Option<&str> {
-    let command = unit
-        .lines()
-        .find_map(|line| line.strip_prefix("ExecStart="))?;
-    let program = Path::new(command.split_whitespace().next()?);
-    program.file_name()?.to_str()?.strip_prefix("quorate-")
+    Path::new(program_of(unit)?)
+        .file_name()?
+        .to_str()?
+        .strip_prefix("quorate-")
+}
+
+fn program_of(unit: &str) -> Option<&str> {
+    unit.lines()
+        .find_map(|line| line.strip_prefix("ExecStart="))?
+        .split_whitespace()
+        .next()
 }
 
 /// Parses a backend's name. It has to be exactly the name of its node, because Quorate removes backends by that name.

@@ -18,10 +18,11 @@ use super::{
     manifests,
     pki::{self, LEAVES},
     runtime::Installed,
-    usable,
+    system, usable,
 };
 use crate::{
     durable::{self, FileError},
+    hosts_file,
     paths::Paths,
     seal::CA_FILES,
     shared_address, shown,
@@ -144,6 +145,12 @@ impl Check<'_> {
         if self.is_installed {
             self.present(KUBELET_FLAGS)?;
             self.present(SYSCTL_FILE)?;
+            if !system::boots_with_bridge_module(paths) {
+                self.present(system::MODULES_FILE)?;
+            }
+        }
+        if hosts_file::is_rewritten(paths)? {
+            self.present(hosts_file::UNIT_LINK)?;
         }
         Ok(())
     }

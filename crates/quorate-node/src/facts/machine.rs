@@ -70,6 +70,7 @@ pub(super) fn look(paths: &Paths, binary: &str) -> Result<Machine, FileError> {
             .any(|program| crate::command::installed(paths, program)),
         enforces_selinux: word(paths, "/sys/fs/selinux/enforce").is_ok_and(|mode| mode == "1"),
         containerd: None,
+        system: Some(Box::new(super::system::look(paths)?)),
         clock_ms: clock_ms(),
         addresses: interfaces::addresses(),
         binary: binary.to_owned(),

@@ -9,6 +9,7 @@ use crate::{
 
 /// Names in Quorate's state.
 pub(crate) const UPGRADE: &str = "upgrade.json";
+pub(crate) const RENEWED: &str = "upgrade/certificates-renewed";
 pub(crate) const COMPLETED: &str = "maintenance-completed";
 pub(crate) const RESTARTING: &str = "restarting-pods.json";
 pub(crate) const PREVIOUS: &str = "previous-settings.json";
@@ -16,6 +17,7 @@ pub(crate) const PREVIOUS: &str = "previous-settings.json";
 pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
     Ok(Maintenance {
         restarts_pods: paths.state(RESTARTING).exists() || paths.state(PREVIOUS).exists(),
+        upgrade_has_renewed: paths.state(RENEWED).exists(),
         settings: crate::settings::applied(paths)?,
         kept_backups: super::backups::kept(paths)?,
         reboot_required: paths.at("/run/reboot-required").exists(),

@@ -37,6 +37,7 @@ mod runtime;
 mod session_cache;
 pub(crate) mod static_pods;
 mod stored;
+pub(crate) mod system;
 pub(crate) mod usable;
 pub(crate) mod webhooks;
 
@@ -84,7 +85,7 @@ pub(crate) use manifests::{copies_of, manifests, parse as parse_manifest};
 pub(crate) use metrics::tests::etcd as etcd_with_metrics;
 pub(crate) use metrics::{address as metrics_address, applied as etcd_applied};
 pub(crate) use node_images::tolerates;
-pub(crate) use objects::list;
+pub(crate) use objects::{list, other_flannel_address};
 pub(crate) use outdated::look as components;
 pub(crate) use pki::{
     KUBECONFIGS, LEAVES, authority_digest, certificate_digest, hex, issued_by,

@@ -74,3 +74,17 @@ fn path(object: &str) -> String {
         None => format!("{group}/v1/{kind}s/{name}"),
     }
 }
+
+/// See [`quorate_plan::observation::Node::other_flannel_address`].
+pub(crate) fn other_flannel_address(node: &Value) -> Option<std::net::IpAddr> {
+    let annotation = |name: &str| {
+        node["metadata"]["annotations"][format!("flannel.alpha.coreos.com/{name}")].as_str()
+    };
+    let address = annotation("public-ip")?;
+    let is_meant = annotation("public-ip-overwrite")
+        .or(annotation("node-public-ip"))
+        .is_some()
+        || list(&node["status"]["addresses"])
+            .any(|own| own["type"] == "InternalIP" && own["address"] == address);
+    address.parse().ok().filter(|_| !is_meant)
+}

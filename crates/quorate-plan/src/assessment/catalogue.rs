@@ -202,6 +202,9 @@ problems! {
     OldServer = "old-server", may_pass, "a worker still uses the address from before the conversion",
         command "quorate convert",
         [];
+    FlannelAddress = "flannel-address", may_pass, "Flannel uses another address than that of its node",
+        command "quorate tune",
+        [&[DnsFails]];
     WebhookUnreachable = "webhook-unreachable", may_pass, "an admission webhook rejects writes because it cannot be called",
         command "quorate explain webhook-unreachable",
         [];

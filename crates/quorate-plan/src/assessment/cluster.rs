@@ -56,6 +56,7 @@ impl Judge<'_> {
                     );
                 }
                 Some(object) => {
+                    self.flannel(node, object);
                     // Pods that are already bound to the node continue, but the kubelet rejects new ones and may evict others.
                     for pressure in &object.pressures {
                         self.problem(
@@ -73,6 +74,24 @@ impl Judge<'_> {
                 other,
                 "the cluster file does not name this node",
             );
+        }
+    }
+
+    /// The owner of another Flannel may have chosen any interface, but not an address that moves.
+    fn flannel(&mut self, node: &NodeName, object: &Node) {
+        let (spec, Some(address)) = (&self.intent.spec, object.other_flannel_address) else {
+            return;
+        };
+        let own = list(&object.addresses);
+        let problem = Problem::on_node(
+            ProblemKind::FlannelAddress,
+            node,
+            format!("Flannel uses {address} instead of {own}"),
+        );
+        if spec.network.cni == Cni::Flannel {
+            self.note(problem);
+        } else if spec.shared_address() == Some(address) {
+            self.note(problem.by_hand("give Flannel's container the variable FLANNELD_IFACE, from the field status.hostIP"));
         }
     }
 

@@ -191,7 +191,8 @@ network must be a /8 to /24, with room for one /24 per control-plane node and wo
 The local hosts' network must be a /24, because addresses are assigned by a fixed rule: the bridge has .1, control-plane nodes start at .11, workers
 at .101 and load balancers at .201.";
     OutsideSubnet = "Q0306", "address outside the subnet", "\
-Local hosts live in the network that `provider.subnet` names. An address outside of it could not be reached.";
+Local hosts live in the network that `provider.subnet` names. An address outside of it could not be reached.
+Likewise, `network.openPortsFor` has to include every host.";
 
     // 04: endpoint, balancer, version.
     BadEndpoint = "Q0401", "endpoint that is neither a DNS name nor an address", "\

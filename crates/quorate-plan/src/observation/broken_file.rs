@@ -63,7 +63,7 @@ pub enum FileKind {
     KubeletCredentials,
     /// The drop-in of the empty-data guard.
     Guard,
-    /// The file with Quorate's kernel settings.
+    /// A file that restores Quorate's kernel settings, modules or host names at boot.
     KernelSettings,
     /// A program, unit or configuration that Quorate has installed.
     Component,
@@ -90,7 +90,8 @@ impl FileKind {
             _ if is_in("/etc/kubernetes/") => Self::Issued,
             _ if is_in("/var/lib/kubelet/pki/") => Self::KubeletCredentials,
             _ if is_in("/var/lib/kubelet/") => Self::KubeletSettings,
-            _ if is_in("/etc/sysctl.d/") => Self::KernelSettings,
+            "quorate-hosts.service" => Self::KernelSettings,
+            _ if is_in("/etc/sysctl.d/") || is_in("/etc/modules-load.d/") => Self::KernelSettings,
             _ => Self::Component,
         }
     }

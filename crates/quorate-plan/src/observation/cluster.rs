@@ -249,6 +249,9 @@ pub struct Node {
     pub kubelet: String,
     /// Its internal addresses.
     pub addresses: BTreeSet<IpAddr>,
+    /// The address at which Flannel receives its pods' traffic, if that is none of them, and no annotation of the owner has chosen it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_flannel_address: Option<IpAddr>,
     /// How long ago its kubelet last renewed the node's lease (`kube-node-lease`), by the clock of the observing host. The value is wrong by the
     /// difference between the clocks of the two hosts. `None`: there is no lease.
     pub heartbeat: Option<Duration>,

@@ -15,6 +15,9 @@ pub struct Maintenance {
     pub completed: Option<String>,
     /// An upgrade that is staged here and not finished.
     pub upgrade: Option<UpgradeRecord>,
+    /// That upgrade has renewed the certificates here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrade_has_renewed: bool,
     /// Components have new timers or settings, and have not been healthy since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_pods: bool,

@@ -2,7 +2,7 @@
 
 use super::{draft::Draft, preflight};
 use crate::{
-    Goal, Intent, NodeName, Observation, Planning, Refusal,
+    Goal, Intent, NodeName, Observation, Planning,
     schedule::BackupSchedule,
     state,
     step::{Reason, Step},
@@ -60,14 +60,6 @@ fn stage(
     schedule: Option<&BackupSchedule>,
     because: Reason,
 ) {
-    // This must not hold up a replacement or a restore.
-    if schedule.is_some()
-        && matches!(intent.goal, Goal::Converge | Goal::ScheduleBackups { .. })
-        && let Some(refusal) =
-            blocked_by_selinux(seen, node).filter(|refusal| !refusal.accepted(&intent.accepted))
-    {
-        draft.refuse(refusal);
-    }
     let state = state::BackupsScheduled {
         schedule: schedule.cloned(),
         binary: intent.binary.clone(),
@@ -82,22 +74,6 @@ fn stage(
         None,
         vec![step],
     );
-}
-
-/// SELinux does not let systemd start a program below /var/lib. Where a backup has succeeded, the owner has allowed that.
-fn blocked_by_selinux(seen: &Observation, node: &NodeName) -> Option<Refusal> {
-    let facts = seen.host(node).ok()?;
-    let has_none = facts
-        .backups
-        .get()
-        .ok()?
-        .as_ref()
-        .is_none_or(|own| own.stored.is_empty());
-    (facts.machine.get().ok()?.enforces_selinux && has_none).then(|| Refusal::UnfitHost {
-  node: node.clone(),
-  expected: "SELinux that lets systemd start scheduled backups in /var/lib/quorate".into(),
-  seen: "enforcing: run `setenforce 0` there, and set `SELINUX=permissive` in /etc/selinux/config".into(),
- })
 }
 
 /// Lets each node with a schedule take a backup, because upgraded nodes refuse those of an earlier minor version. `is_upgraded`: no node changes

@@ -8,6 +8,7 @@ mod converge;
 mod convert;
 mod defragment;
 mod draft;
+pub mod firewall;
 mod leaving_node;
 mod lost;
 mod maintain;
@@ -25,6 +26,7 @@ mod replace_worker;
 mod restore;
 mod rolling;
 mod situation;
+mod system;
 mod tune;
 mod unconvert;
 mod upgrade;
@@ -37,6 +39,15 @@ use draft::Draft;
 /// Whether `apply` creates the cluster: its control-plane nodes are empty, or their bootstrap is not finished.
 pub fn creates_cluster(intent: &Intent, seen: &Observation) -> bool {
     intent.goal == Goal::Converge && matches!(situation::bootstrap(intent, seen), Ok(Some(_)))
+}
+
+/// What an operator should know before approving this plan.
+pub fn warnings(intent: &Intent, seen: &Observation, plan: &crate::Plan) -> Vec<String> {
+    [
+        firewall::warnings(intent, seen, plan),
+        upgrade::warnings(intent, seen, plan),
+    ]
+    .concat()
 }
 
 /// Makes a plan. This never fails: the result may also be to wait or to refuse.
@@ -95,6 +106,7 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
         Goal::Upgrade {
             pause_after,
             parallel,
+            ..
         } => upgrade::plan(intent, seen, pause_after.as_ref(), *parallel),
         Goal::ScheduleBackups { schedule } => backups::schedule(intent, seen, schedule.as_ref()),
         Goal::Restore { restore, backup } => restore::plan(intent, seen, restore, backup),

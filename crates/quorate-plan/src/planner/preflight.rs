@@ -3,7 +3,7 @@
 
 use quorate_base::releases::NEEDS_CONTAINERD_2_SINCE;
 
-use super::{draft::Draft, situation};
+use super::{draft::Draft, situation, system};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     observation::{Cgroup, HostFacts, Machine, Power, Unit, VolumeContent},
@@ -196,19 +196,8 @@ fn requirements(
         let runs = situation::foreign(seen, node);
         for_official_components(node, &intent.spec.kubernetes, machine, runs, found);
     }
-    // SELinux does not let systemd start a program below /var/lib. Where the load balancer is installed already, the owner has allowed that.
-    if machine.enforces_selinux
-        && intent
-            .spec
-            .balancers()
-            .any(|(balancer, _)| balancer == node)
-        && facts.balancer.get()?.is_none()
-    {
-        found.push(Refusal::UnfitHost {
-            node: node.clone(),
-            expected: "SELinux that lets systemd start the load balancer in /var/lib/quorate".into(),
-            seen: "enforcing: run `setenforce 0` there, and set `SELINUX=permissive` in /etc/selinux/config".into(),
-        });
+    if !joined {
+        found.extend(system::refusals(&intent.spec, node, role, facts)?);
     }
     // All kubelets get the settings for the first control-plane node's cgroups. Those for v1 also work with v2.
     let expects_v2 =

@@ -118,6 +118,21 @@ fn add(
         };
         roll.add(draft, &[visit])?;
     }
+    let flannel = spec
+        .control_plane
+        .keys()
+        .next()
+        .filter(|_| spec.network.cni == crate::spec::Cni::Flannel);
+    let step = flannel.map(|first| asked(first, state::FlannelAddresses {}));
+    // While the API is down for another step, it is not known whether this one is needed.
+    if seen.api().is_ok() {
+        draft.stage(
+            seen,
+            "Give Flannel the nodes' addresses",
+            None,
+            Vec::from_iter(step),
+        );
+    }
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal, Spec,
+    certificates::{ETCD, FRONT_PROXY, KUBERNETES},
     kubeadm::Peer,
     observation::{StaticPod, UpgradePart},
     quorum::Quorum,
@@ -27,6 +28,8 @@ const KUBELET_SKEW_MAX: u32 = 3;
 
 /// A certificate must outlast the upgrade, which may pause for days.
 const CERTIFICATE_DAYS_MIN: i64 = 7;
+
+const CA_KEYS: [&str; 3] = [KUBERNETES.key, ETCD.key, FRONT_PROXY.key];
 
 /// `apply` would give nodes the components of its file in any order, or take them back to the old version.
 pub(super) fn in_the_way(intent: &Intent, seen: &Observation) -> Option<Refusal> {
@@ -184,7 +187,13 @@ fn draft_upgrade(
     let is_past_addons = has_control_plane && roll.is_reached(&addons);
     for node in spec.control_plane.keys() {
         if !is_past_addons {
-            roll.add(draft, &[visit(node, control_plane(node).into())])?;
+            roll.add(
+                draft,
+                &[with_renewal(
+                    &roll,
+                    visit(node, control_plane(node).into()),
+                )?],
+            )?;
         }
         if pause_after == Some(node) {
             return Ok(());
@@ -211,6 +220,65 @@ fn draft_upgrade(
             .collect(),
     );
     Ok(())
+}
+
+fn renews(intent: &Intent) -> bool {
+    matches!(
+        intent.goal,
+        Goal::Upgrade {
+            keeps_certificates: false,
+            ..
+        }
+    )
+}
+
+/// The keys of CAs that are not on a node.
+fn external_keys(seen: &Observation, node: &NodeName) -> Result<Vec<&'static str>, Missing> {
+    let pki = seen.host(node)?.pki.get()?;
+    Ok(CA_KEYS
+        .into_iter()
+        .filter(|key| pki.missing.contains(*key))
+        .collect())
+}
+
+/// Renews the certificates while the node has no clients, and before its components restart anyway. Nothing comes before the end of a begun change.
+fn with_renewal<'a>(roll: &Roll<'_>, mut visit: Visit<'a>) -> Result<Visit<'a>, Missing> {
+    let (Convergence { intent, seen, .. }, node) = (roll.convergence, visit.node);
+    let is_untouched = !roll.is_reached(&asked(node, visit.states[0].clone()))
+        && seen
+            .host(node)?
+            .upgrade()?
+            .is_none_or(|record| !record.has_begun());
+    if renews(intent) && is_untouched && external_keys(seen, node)? != CA_KEYS {
+        visit.states.insert(
+            0,
+            state::UpgradeCertificates {
+                node: roll.convergence.peer(node),
+            }
+            .into(),
+        );
+    }
+    Ok(visit)
+}
+
+/// The nodes on which this plan cannot renew all certificates.
+pub(super) fn warnings(intent: &Intent, seen: &Observation, plan: &crate::Plan) -> Vec<String> {
+    let warning = |node| {
+        let keys = external_keys(seen, node)
+            .ok()
+            .filter(|keys| !keys.is_empty())?
+            .join(", ");
+        Some(format!(
+            "{node} lacks {keys}, so the upgrade does not renew the certificates of that CA: see `quorate explain external-ca`"
+        ))
+    };
+    intent
+        .spec
+        .control_plane
+        .keys()
+        .filter(|_| renews(intent) && !plan.is_empty())
+        .filter_map(warning)
+        .collect()
 }
 
 fn block(draft: &mut Draft, node: &NodeName, reason: String) {

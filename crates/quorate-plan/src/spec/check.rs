@@ -123,6 +123,7 @@ pub(super) fn check(
 
     let network = file.network.unwrap_or_default();
     let nets = nets::networks(findings, &network, subnet.as_ref(), &everyone, &file.span);
+    let open_ports_for = nets::of_hosts(findings, network.open_ports_for.as_ref(), &everyone);
     endpoint::is_free(findings, balancers.as_ref(), &everyone, nets.as_ref());
     nets::room_for_nodes(
         findings,
@@ -159,7 +160,7 @@ pub(super) fn check(
         network: NetworkSpec {
             cni,
             without_kube_proxy,
-            pods: nets.pods.net.to_string(),
+open_ports_for,            pods: nets.pods.net.to_string(),
             services: nets.services.net.to_string(),
         },
         provider: match kind {

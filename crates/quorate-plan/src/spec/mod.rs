@@ -165,6 +165,9 @@ pub struct NetworkSpec {
     /// Whether the pod network replaces kube-proxy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_kube_proxy: bool,
+    /// The hosts' networks, for which Quorate opens firewalld and ufw. Empty: it changes no firewall.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_ports_for: Vec<String>,
     /// Addresses of pods.
     pub pods: String,
     /// Addresses of services.

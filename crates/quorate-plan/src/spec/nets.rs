@@ -117,6 +117,35 @@ pub(super) fn subnet(
     Some(subnet)
 }
 
+/// The sources that the hosts' firewalls admit. Reports a host that is not among them.
+pub(super) fn of_hosts(
+    findings: &mut Findings<'_>,
+    key: Option<&At<Vec<At<String>>>>,
+    everyone: &[&Found],
+) -> Vec<String> {
+    let Some(key) = key else { return Vec::new() };
+    let one = |text: &At<String>| {
+        let address = Net::parse(&format!("{}/32", text.value)).ok();
+        address.or_else(|| Some(read(findings, Some(text), "10.0.0.0/24", 0..0)?.net))
+    };
+    let Some(nets) = key.value.iter().map(one).collect::<Option<Vec<_>>>() else {
+        return Vec::new();
+    };
+    if let Some(host) = everyone
+        .iter()
+        .find(|host| !nets.is_empty() && !nets.iter().any(|net| net.contains(host.address)))
+    {
+        findings
+            .report(
+                Code::OutsideSubnet,
+                key.span.clone(),
+                format!("the firewalls would not admit {}", host.name),
+            )
+            .label = format!("expected a network with {}", host.address);
+    }
+    nets.iter().map(ToString::to_string).collect()
+}
+
 /// The networks of pods and services. Reports a network that overlaps another one or contains a host.
 pub(super) fn networks(
     findings: &mut Findings<'_>,

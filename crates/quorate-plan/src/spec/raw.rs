@@ -335,6 +335,9 @@ groups! {
         pods = "pods": optional At<String>,
         /// Addresses of services. Default: 10.96.0.0/12.
         services = "services": optional At<String>,
+        /// The networks or addresses of all hosts. With this key, Quorate [opens the cluster's ports](../hosts.md#firewalls) for them where firewalld or ufw is
+        /// active, and the API's for everyone. Default: it changes no firewall.
+        open_ports_for = "openPortsFor": optional At<Vec<At<String>>>,
     }
 
     /// Where the hosts come from.

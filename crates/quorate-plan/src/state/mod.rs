@@ -3,6 +3,7 @@
 //! Start at [`EndState`].
 
 mod addons_upgraded;
+mod address_tested;
 mod admin_authorized;
 mod api;
 mod authority;
@@ -36,6 +37,7 @@ mod endpoint_removed;
 mod etcd_member;
 mod etcd_volume;
 mod files_restored;
+mod flannel_addresses;
 mod guarded;
 mod images;
 mod infra;
@@ -53,9 +55,11 @@ mod manifests_rendered;
 mod marked_existing;
 mod member_removed;
 mod network;
+mod nftables;
 mod node_deleted;
 mod old_address;
 mod peer_proxy_recorded;
+mod ports_opened;
 mod prepared;
 mod proxy;
 mod proxy_config;
@@ -80,6 +84,7 @@ mod tokens_deleted;
 mod tuned;
 mod uncordoned;
 mod units_started;
+mod upgrade_certificates;
 mod upgrade_finished;
 mod upgrade_staged;
 mod uploaded_certs_deleted;
@@ -243,6 +248,7 @@ macro_rules! host_states {
     ($call:ident) => {
         $call! {
             addons_upgraded::AddonsUpgraded = "addonsUpgraded",
+            address_tested::AddressTested = "addressTested",
             admin_authorized::AdminAuthorized = "adminAuthorized",
             authority::Authority = "authority",
             backed_up::BackedUp = "backedUp",
@@ -273,6 +279,7 @@ macro_rules! host_states {
             etcd_member::EtcdMember = "etcdMember",
             etcd_volume::EtcdVolume = "etcdVolume",
             files_restored::FilesRestored = "filesRestored",
+            flannel_addresses::FlannelAddresses = "flannelAddresses",
             guarded::Guarded = "guarded",
             images::Images = "images",
             keepalived::Keepalived = "keepalived",
@@ -289,9 +296,11 @@ macro_rules! host_states {
             marked_existing::MarkedExisting = "markedExisting",
             member_removed::MemberRemoved = "memberGone",
             network::Network = "network",
+            nftables::Nftables = "nftables",
             node_deleted::NodeDeleted = "nodeGone",
             old_address::OldAddress = "oldAddress",
             peer_proxy_recorded::PeerProxyRecorded = "peerProxyRecorded",
+            ports_opened::PortsOpened = "portsOpened",
             prepared::Prepared = "prepared",
             proxy::Proxy = "proxy",
             proxy_config::ProxyConfig = "proxyConfig",
@@ -316,6 +325,7 @@ macro_rules! host_states {
             tuned::Tuned = "tuned",
             uncordoned::Uncordoned = "uncordoned",
             units_started::UnitsStarted = "unitsStarted",
+            upgrade_certificates::UpgradeCertificates = "upgradeCertificates",
             upgrade_finished::UpgradeFinished = "upgradeFinished",
             upgrade_staged::UpgradeStaged = "upgradeStaged",
             uploaded_certs_deleted::UploadedCertsDeleted = "uploadedCertsGone",

@@ -29,6 +29,7 @@ fn power(power: Power) -> Seen<InfraView> {
 /// The API server on a reports the node of c, whose kubelet renewed its lease `seconds` ago.
 fn lease(seen: &mut Observation, seconds: u64) {
     let object = Node {
+        other_flannel_address: None,
         ready: true,
         reason: String::new(),
         pressures: BTreeSet::new(),

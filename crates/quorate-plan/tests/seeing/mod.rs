@@ -76,6 +76,7 @@ pub fn empty(name: &str) -> HostFacts {
             swap: false,
             lacks_runc: false,
             lacks_ctr: false,
+            system: None,
             lacks_etcdutl: false,
             lacks_package_manager: false,
             enforces_selinux: false,

@@ -10,8 +10,9 @@ use quorate_plan::{
     admit::Recipient,
     certificates::{Question, Reply},
     observation::{Fencing, HostReport, Look, Receipt},
+    ports::Probe,
     state,
-    wire::{Answer, Call, ImageQuestion, Outcome},
+    wire::{Answer, Call, ImageQuestion, Outcome, PortQuestion},
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -93,6 +94,21 @@ impl Hosts for SshHosts {
             Purpose::Look,
             &Call::Logs,
             scaled(REPORT_MAX),
+            &mut on_answer,
+        )
+        .await
+    }
+
+    async fn probe(&self, on: &NodeName, question: PortQuestion) -> Result<Vec<Probe>, HostError> {
+        let mut on_answer = |answer| match answer {
+            Answer::Ports(failed) => Handled::End(Ok(failed)),
+            _ => Handled::Strange("a list of ports"),
+        };
+        self.request(
+            on,
+            Purpose::Look,
+            &Call::Ports(question),
+            scaled(QUESTION_MAX),
             &mut on_answer,
         )
         .await

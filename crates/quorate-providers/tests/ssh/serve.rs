@@ -48,6 +48,7 @@ pub fn serve() {
     while let Some(call) = next() {
         match call {
             Call::Report(_) => answer(&Answer::Report(Box::new(report()))),
+            Call::Ports(_) => answer(&Answer::Ports(Vec::new())),
             Call::Images(_) => answer(&Answer::Images([].into())),
             Call::Claim(claim) => {
                 held = claim.fence;

@@ -173,6 +173,7 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
         }
     }
     grow_old(&mut world, approved);
+    world.systems_like(intent, approved);
     name_old_node(&mut world, intent, approved);
     world.settle();
     let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();

@@ -14,7 +14,8 @@ use quorate_plan::{
     admit::Recipient,
     certificates::{Question, Reply},
     observation::{Fencing, HostReport, InfraView, Power, Target},
-    wire::{ImageQuestion, Outcome},
+    ports::Probe,
+    wire::{ImageQuestion, Outcome, PortQuestion},
 };
 use tokio::{
     sync::Notify,
@@ -366,6 +367,10 @@ impl Hosts for MemoryHosts {
         _: quorate_plan::MemberId,
     ) -> Result<(), HostError> {
         Ok(())
+    }
+
+    async fn probe(&self, _on: &NodeName, question: PortQuestion) -> Result<Vec<Probe>, HostError> {
+        Ok(self.0.shared.now().world.failing(question))
     }
 
     async fn ask_about_images(

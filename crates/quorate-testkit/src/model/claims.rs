@@ -167,6 +167,14 @@ impl Seam for Gates<'_> {
         unreachable!("a fence is taken without a look")
     }
 
+    async fn probe(
+        &self,
+        _on: &NodeName,
+        _question: quorate_plan::wire::PortQuestion,
+    ) -> Result<Vec<quorate_plan::ports::Probe>, HostError> {
+        Ok(Vec::new())
+    }
+
     async fn ask_about_images(
         &self,
         _on: &NodeName,

@@ -205,6 +205,7 @@ pub fn repair() -> Procedure {
     kube.stale_endpoints
         .insert("10.0.0.77".parse().expect("an address"));
     let gone = Node {
+        other_flannel_address: None,
         ready: false,
         reason: "Kubelet stopped posting node status.".into(),
         control_plane: true,
@@ -265,6 +266,7 @@ pub fn upgrade() -> Procedure {
     (intent.spec.kubernetes, intent.bundle) = ("1.37.3".into(), bundle("1.37.3"));
     intent.bundle.id = "fedcba9876543210".into();
     intent.goal = Goal::Upgrade {
+        keeps_certificates: false,
         pause_after: None,
         parallel: NonZeroUsize::MIN,
     };

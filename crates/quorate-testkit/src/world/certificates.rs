@@ -38,6 +38,17 @@ impl Effect for state::CertificatesRenewed {
     }
 }
 
+impl Effect for state::UpgradeCertificates {
+    fn apply(self, world: &mut World, node: &NodeName, given: Option<Contents>) -> Applied {
+        world.machine_mut(node).disk.maintenance.upgrade_has_renewed = true;
+        state::CertificatesRenewed {
+            node: self.node,
+            within_days: 364,
+        }
+        .apply(world, node, given)
+    }
+}
+
 impl Effect for state::CertificatesInstalled {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         world

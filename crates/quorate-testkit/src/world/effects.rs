@@ -538,6 +538,7 @@ impl World {
         match network {
             PodNetwork::Flannel { .. } => {
                 kube.workloads.insert("kube-flannel/kube-flannel-ds".into());
+                super::system::give_addresses(kube);
             }
             PodNetwork::Manifest { .. } => {}
         }

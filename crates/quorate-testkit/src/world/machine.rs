@@ -10,7 +10,7 @@ use quorate_plan::{
     Claim, Fence, MemberId, NodeName,
     observation::{
         Balancer, Bootstrap, Cgroup, Components, DryRun, FileFault, HostMark, Kubelet, MachineKind,
-        Maintenance, Manifest, MemberMark, Pki, Power, Sharing,
+        Maintenance, Manifest, MemberMark, Pki, Power, Sharing, System,
     },
     restore::RestoreRecord,
     schedule::ScheduledBackups,
@@ -62,6 +62,12 @@ pub struct Hardware {
     pub lacks_ctr: bool,
     /// Whether `etcdutl` is missing.
     pub lacks_etcdutl: bool,
+    /// Its firewall, and what its system lacks. `None`: it reports neither.
+    pub system: Option<Box<System>>,
+    /// Ports that other hosts cannot reach. 0 stands for VRRP.
+    pub closed_ports: BTreeSet<u16>,
+    /// The network delivers no other address to it than its own.
+    pub has_fixed_address: bool,
     /// Whether apt and dnf are missing.
     pub lacks_package_manager: bool,
     /// Whether SELinux is enforcing.
@@ -98,6 +104,9 @@ impl Default for Hardware {
             disk_free_bytes: 40 << 30,
             lacks_runc: false,
             lacks_ctr: false,
+            system: None,
+            closed_ports: BTreeSet::new(),
+            has_fixed_address: false,
             lacks_etcdutl: false,
             lacks_package_manager: false,
             enforces_selinux: false,

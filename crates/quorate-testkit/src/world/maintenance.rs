@@ -170,6 +170,7 @@ impl Effect for state::KubeletUpgraded {
 impl Effect for state::UpgradeFinished {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         world.machine_mut(node).disk.maintenance.upgrade = None;
+        world.machine_mut(node).disk.maintenance.upgrade_has_renewed = false;
         Ok(())
     }
 }

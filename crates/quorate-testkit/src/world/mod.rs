@@ -24,6 +24,7 @@ pub mod nlb;
 mod report;
 pub mod restore;
 mod sharing;
+mod system;
 mod tick;
 pub mod volume;
 

@@ -131,6 +131,7 @@ impl World {
             swap: kind.swap,
             lacks_runc: hardware.lacks_runc,
             lacks_ctr: hardware.lacks_ctr,
+            system: hardware.system.clone(),
             lacks_etcdutl: hardware.lacks_etcdutl,
             lacks_package_manager: hardware.lacks_package_manager,
             enforces_selinux: hardware.enforces_selinux,

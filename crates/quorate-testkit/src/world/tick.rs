@@ -427,6 +427,7 @@ impl World {
                     || kube.kubeadm.as_ref().is_some_and(owners)
                     || self.foreign;
                 let object = kube.nodes.entry(node.clone()).or_insert_with(|| Node {
+                    other_flannel_address: None,
                     ready: false,
                     reason: String::new(),
                     pressures: BTreeSet::new(),

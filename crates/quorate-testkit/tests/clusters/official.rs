@@ -51,23 +51,6 @@ fn containerd_1_ends_with_kubernetes_1_35() {
 }
 
 #[test]
-fn enforcing_selinux_is_refused_where_the_load_balancer_would_run() {
-    assert_eq!(refused("1.36.3", |host| host.enforces_selinux = true), "");
-    let cluster = Cluster {
-        local: false,
-        ..Cluster::default()
-    };
-    let intent = cluster.intent();
-    let mut world = World::new(&intent.spec);
-    world.machine_mut(&node("lb-1")).hardware.enforces_selinux = true;
-    let refused = plan(&intent, &world.observe(&intent)).refused;
-    assert!(
-        refused[0].to_string().contains("setenforce 0"),
-        "{refused:?}"
-    );
-}
-
-#[test]
 fn a_member_stays_if_its_host_could_not_join_again() {
     let cluster = Cluster {
         local: false,

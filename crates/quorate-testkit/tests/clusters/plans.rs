@@ -168,6 +168,7 @@ fn verbs() -> Vec<(&'static str, World, Intent)> {
         kube.stale_endpoints
             .insert("10.0.0.77".parse().expect("an address"));
         let gone = quorate_plan::observation::Node {
+            other_flannel_address: None,
             ready: false,
             reason: "Kubelet stopped posting node status.".into(),
             pressures: BTreeSet::new(),

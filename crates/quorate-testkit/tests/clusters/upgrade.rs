@@ -40,6 +40,7 @@ async fn running(cluster: Cluster) -> (World, Intent) {
     intent.bundle.images.extend(flannel);
     intent.bundle.id = "fedcba9876543210".into();
     intent.goal = Goal::Upgrade {
+        keeps_certificates: false,
         pause_after: None,
         parallel: NonZeroUsize::MIN,
     };
@@ -189,6 +190,7 @@ async fn a_member_that_cannot_be_rolled_back_joins_again() {
         let (world, intent) = running(cluster).await;
         let paused = Intent {
             goal: Goal::Upgrade {
+                keeps_certificates: false,
                 pause_after: Some(node("cp-2")),
                 parallel: NonZeroUsize::MIN,
             },

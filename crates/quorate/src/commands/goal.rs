@@ -47,6 +47,9 @@ pub(super) struct GoalArgument {
     /// Stop the upgrade after the static pods of this control-plane node, or after the kubelet of this worker.
     #[arg(long, value_name = "NODE")]
     pause_after_node: Option<NodeName>,
+    /// Do not renew the certificates in the upgrade.
+    #[arg(long)]
+    keep_certificates: bool,
     /// Renew certificates, as `quorate certs renew` does.
     #[arg(long)]
     renew_certs: bool,
@@ -122,6 +125,12 @@ impl GoalArgument {
                 "--maintain or --renew-certs",
                 maintain || self.renew_certs,
             ),
+            (
+                "--keep-certificates",
+                self.keep_certificates,
+                "--upgrade",
+                upgrade,
+            ),
             ("--all", self.all, "--maintain", maintain),
             ("--command", has_command, "--maintain", maintain),
             (
@@ -187,6 +196,7 @@ impl GoalArgument {
         if self.upgrade.is_some() {
             upgrade::check(cluster, self.upgrade, self.pause_after_node.as_ref())?;
             return Ok(Goal::Upgrade {
+                keeps_certificates: self.keep_certificates,
                 pause_after: self.pause_after_node.clone(),
                 parallel: self.parallel.workers,
             });

@@ -382,10 +382,12 @@ pub(super) async fn destroy(
         console.say(format!("There are no local hosts of `{name}`."));
     }
     for change in destroyed.restored {
-        console.say(format!(
-            "restored: {} is {} again",
-            change.what, change.from
-        ));
+        console.say(match change.what {
+            quorate_local::Setting::CgroupControllers => {
+                format!("restored: {} no longer has {}", change.what, change.to)
+            }
+            _ => format!("restored: {} is {} again", change.what, change.from),
+        });
     }
     for change in destroyed.left {
         console.warn(format!(

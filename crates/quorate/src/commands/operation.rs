@@ -19,7 +19,7 @@ use super::{
         recipients::{self, Access},
     },
     bundle::check_components,
-    plan::{refused, say_changes_here, say_rest, say_to_register},
+    plan::{refused, say_changes_here, say_notes, say_rest},
 };
 use crate::{
     cluster::ClusterFile,
@@ -227,7 +227,7 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
             let size = show::plan::size(plan);
             console.say(format!("\n{}: {size}", name(intent, console)));
             say_changes_here(plan, cluster, console, self.reach).await?;
-            say_to_register(plan, &intent.spec, console);
+            say_notes(plan, intent, seen, console);
         }
         say_rest(planning, console);
         if let Some(failure) = refused(planning) {

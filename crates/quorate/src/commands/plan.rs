@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_exec::operation::Planned;
 use quorate_plan::{
-    Ensure, Goal, InfraState, Intent, Plan, Planning, Spec, interruption::Expected,
+    Ensure, Goal, InfraState, Intent, Observation, Plan, Planning, interruption::Expected,
     refusal::RefusalCode,
 };
 use serde::Serialize;
@@ -128,7 +128,7 @@ pub(super) async fn show(
         }
     }
     say_changes_here(&planning.plan, cluster, console, reach).await?;
-    say_to_register(&planning.plan, &intent.spec, console);
+    say_notes(&planning.plan, intent, seen, console);
     if intent.goal == quorate_plan::Goal::Converge
         && let Some(line) = show::settings::pending(&intent.spec, seen)
     {
@@ -180,9 +180,12 @@ pub(super) async fn say_changes_here(
     Ok(())
 }
 
-/// Prints the servers that the user has to configure in an external load balancer or in DNS.
-pub(super) fn say_to_register(plan: &Plan, spec: &Spec, console: &mut Console) {
-    if let Some(line) = show::plan::to_register(plan, spec) {
+/// Prints the warnings about a plan, and the servers that the user has to configure in an external load balancer or in DNS.
+pub(super) fn say_notes(plan: &Plan, intent: &Intent, seen: &Observation, console: &mut Console) {
+    for warning in quorate_plan::planner::warnings(intent, seen, plan) {
+        console.warn(warning);
+    }
+    if let Some(line) = show::plan::to_register(plan, &intent.spec) {
         console.say(line);
     }
 }

@@ -14,7 +14,7 @@ use super::{
     bundle::check_components,
     convert::{say_where_the_backup_goes, say_where_the_way_back_ends},
     goal::GoalArgument,
-    plan::{refused, say_rest, say_to_register},
+    plan::{refused, say_notes, say_rest},
     upgrade,
 };
 use crate::{
@@ -93,7 +93,7 @@ pub(super) async fn take(
         .await?;
     let planned = by_default::plan(&mut cluster, &mut intent, &world, false, console).await?;
     let (planning, seen) = (&planned.planning, &planned.seen);
-    say_to_register(&planning.plan, &intent.spec, console);
+    say_notes(&planning.plan, &intent, seen, console);
     say_rest(planning, console);
     if let Some(failure) = refused(planning) {
         cluster.hint_at_trust(seen, console);

@@ -3,7 +3,7 @@
 use clap::Args;
 use quorate_base::escape;
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent};
+use quorate_plan::{Goal, HostState, Intent, spec::Cni, state};
 
 use super::verb;
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
 /// Apply the components' arguments, files and timers, one node at a time.
 ///
 /// Applies `apiServer`, `controllerManager`, `scheduler`, `etcd`, `kubelet` and `controlPlane.leaderLeaseSeconds` of the cluster file, and restarts
-/// the components that change. One that does not start gets its previous settings back. Shows the plan and asks once.
+/// the components that change. One that does not start gets its previous settings back. Also corrects Flannel's addresses. Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:\n  quorate tune -f demo.yaml")]
 pub struct Arguments {
@@ -42,7 +42,18 @@ pub async fn run(
         let maintenance = seen.host(node).and_then(|facts| facts.maintenance.get());
         maintenance.is_ok_and(|maintenance| maintenance.restarts_pods)
     });
-    if intent.spec.timers.is_empty() && intent.spec.settings.is_empty() && !has_to_roll_back {
+    let flannel = HostState::from(state::FlannelAddresses {});
+    let corrects_flannel = intent.spec.network.cni == Cni::Flannel
+        && intent.spec.control_plane.keys().any(|node| {
+            flannel
+                .differences(node, &seen)
+                .is_ok_and(|found| !found.is_empty())
+        });
+    if intent.spec.timers.is_empty()
+        && intent.spec.settings.is_empty()
+        && !has_to_roll_back
+        && !corrects_flannel
+    {
         return Err(
             Failure::usage("the cluster file sets no timers, arguments or files")
                 .hint("add `etcd: { timers: auto }` or `apiServer: { extraArgs: { … } }` to it"),

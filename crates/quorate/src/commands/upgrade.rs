@@ -28,7 +28,7 @@ use crate::{
 
 /// Upgrade Kubernetes to the version in the cluster file, without an interruption of the API.
 ///
-/// Takes a backup, and checks the new version on every node before the first one changes. Then upgrades the control plane node by node, the add-ons, and
+/// Takes a backup, and checks the new version on every node before the first one changes. Then upgrades the control plane node by node with new certificates, the add-ons, and
 /// the kubelets. A node that does not become healthy is rolled back, and the upgrade stops. The same command continues it. Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "\
@@ -47,6 +47,9 @@ pub struct Arguments {
     /// Stop after the static pods of this control-plane node, or after the kubelet of this worker.
     #[arg(long, value_name = "NODE", conflicts_with = "via")]
     pause_after: Option<NodeName>,
+    /// Do not renew the certificates of the control plane.
+    #[arg(long)]
+    keep_certificates: bool,
     #[command(flatten)]
     parallel: ParallelArgument,
     #[command(flatten)]
@@ -191,6 +194,7 @@ async fn upgrade(
 ) -> Result<(), Failure> {
     let verb = &arguments.verb;
     let goal = Goal::Upgrade {
+        keeps_certificates: arguments.keep_certificates,
         pause_after: arguments.pause_after.clone(),
         parallel: arguments.parallel.workers,
     };

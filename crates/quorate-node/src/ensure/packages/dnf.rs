@@ -6,7 +6,7 @@ use quorate_plan::{observation::Package, spec::Packages};
 
 use super::{
     CNI, Format,
-    repository::{COMPARE, KUBERNETES, Key, Repository},
+    repository::{COMPARE, KUBERNETES, Key, Repository, expired_key},
     runner::{INSTALL_WITHIN, LISTS_WITHIN, Purpose, Runner, versions},
 };
 use crate::{
@@ -120,12 +120,21 @@ pub(super) async fn install(
         match runner.attempt(command).await? {
             Ok(_) => {}
             // dnf checks the signature of each package, after its download.
-            Err(CommandError::Ended { said, .. }) if said.contains("GPG check FAILED") => {
-                return Err(ActionError::because(
-                    "packages are not signed by the key of their repository",
-                    said,
-                    COMPARE,
-                ));
+            Err(CommandError::Ended { said, .. })
+                if said.contains("GPG check FAILED") || said.contains("Key import failed") =>
+            {
+                let setting = "`components.key` or `components.containerd.key`, after `rpm -e gpg-pubkey-ID` for the old one";
+                return Err(
+                    expired_key("the key of a package repository", &said, setting).unwrap_or_else(
+                        || {
+                            ActionError::because(
+                                "packages are not signed by the key of their repository",
+                                said,
+                                COMPARE,
+                            )
+                        },
+                    ),
+                );
             }
             Err(other) => return Err(other.into()),
         }

@@ -123,20 +123,29 @@ impl Repository {
             );
         }
         let origin = self.key.origin();
+        if let Some(error) = expired_key(
+            &format!("the key in {origin}"),
+            said,
+            &format!("`{group}.key`"),
+        ) {
+            return error;
+        }
         ActionError::because(
             format!(
                 "cannot verify that the package repository {url} is signed by the key in {origin}"
             ),
             said,
-            if said.contains("EXPKEYSIG") || said.contains("expired") {
-                format!(
-                    "that key has expired: the same key with a later expiry date is published with the packages of newer minor versions of Kubernetes; put it into the file of `{group}.key`"
-                )
-            } else {
-                COMPARE.to_owned()
-            },
+            COMPARE,
         )
     }
+}
+
+/// The error for a signature that gpgv, sqv or rpm has rejected, if its key has expired.
+pub(super) fn expired_key(key: &str, said: &str, setting: &str) -> Option<ActionError> {
+    let lower = said.to_lowercase();
+    ["expkeysig", "expired"].iter().any(|word| lower.contains(word)).then(|| ActionError::because(
+        format!("{key} has expired"), said,
+        format!("put the same key with a later expiry date into a file, and name that in {setting}; Kubernetes publishes it with the packages of its newest minor version")))
 }
 
 /// The fix for an invalid signature.
@@ -153,3 +162,36 @@ const UNSIGNED: [&str; 8] = [
     "is not signed",
     "not valid",
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_key_is_told_from_a_wrong_one() {
+        for (said, has_expired) in [
+            (
+                "The following signatures were invalid: EXPKEYSIG 234654DA9A296436",
+                true,
+            ),
+            (
+                "because: The primary key is not live because: Expired on 2026-12-29T12:00:00Z",
+                true,
+            ),
+            (
+                "Key 234654DA9A296436 invalid: key is not alive because: Expired on 2026-12-29 Error: GPG check FAILED",
+                true,
+            ),
+            (
+                "Public key for kubelet.rpm is not installed Error: GPG check FAILED",
+                false,
+            ),
+        ] {
+            assert_eq!(
+                expired_key("the key", said, "").is_some(),
+                has_expired,
+                "{said}"
+            );
+        }
+    }
+}

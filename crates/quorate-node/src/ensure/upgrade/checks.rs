@@ -61,7 +61,7 @@ pub(super) async fn control_plane(
         {
             found.blockers.extend(running.blocks_etcd(new));
         }
-        containers::copy_programs(work.paths, work.tools, image, &[name], &programs).await?;
+        containers::copy_programs(work.tools, image, &[name], &programs).await?;
         // The first word is the program.
         let words = list(&container["command"])
             .chain(list(&container["args"]))

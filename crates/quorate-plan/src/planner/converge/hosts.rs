@@ -9,7 +9,7 @@ use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
     kubeadm::RuntimeSettings,
-    planner::{draft::Draft, old_address_rule, preflight, situation},
+    planner::{draft::Draft, old_address_rule, preflight, situation, system},
     ports,
     spec::Role,
     state::{self, HostState},
@@ -36,7 +36,11 @@ impl Convergence<'_> {
                 sysctls: self.sysctls(draft, node, role),
                 ..state::Prepared::marked(self.spec, node)
             });
-            steps.push(self.host(node, prepared, Reason::Prerequisite));
+            let states =
+                [prepared]
+                    .into_iter()
+                    .chain(system::steps(self.intent, self.seen, node, role));
+            steps.extend(states.map(|state| self.host(node, state, Reason::Prerequisite)));
             let balancer = |port| {
                 let listen = SocketAddr::new([0, 0, 0, 0].into(), port);
                 let binary = self.intent.binary.clone();
@@ -77,6 +81,7 @@ impl Convergence<'_> {
         });
         draft.stage(self.seen, "Prepare the hosts", None, new);
         draft.stage(self.seen, "Prepare the existing nodes", None, existing);
+        system::test_shared_address(self.intent, self.seen, draft);
         old_address_rule::follow(self.intent, self.seen, draft);
     }
 

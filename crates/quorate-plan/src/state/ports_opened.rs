@@ -1,0 +1,178 @@
+//! The host's firewall admits the cluster's traffic.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
+use crate::{
+    NodeName, Observation, Spec,
+    digest::digest,
+    kubeadm::Peer,
+    observation::Firewall,
+    ports::{self, Protocol},
+    spec,
+};
+
+/// An active firewalld or ufw has these rules, now and after a boot. No rule is removed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PortsOpened {
+    /// This host.
+    pub node: Peer,
+    /// TCP ports of the API, which are open for everyone.
+    pub api: BTreeSet<u16>,
+    /// The ports that are only open for `sources`.
+    pub internal: BTreeSet<(Protocol, u16)>,
+    /// The addresses or networks of the cluster's hosts.
+    pub sources: Vec<String>,
+    /// The network of pods, whose packets are accepted and forwarded. `None`: the host runs no pods.
+    pub pods: Option<String>,
+}
+
+impl PortsOpened {
+    /// The rules for a host of the cluster file. Without `network.openPortsFor`, the sources are the hosts' own addresses.
+    pub fn of(spec: &Spec, node: &NodeName) -> Option<Self> {
+        let (_, machine, role) = spec.machines().find(|(name, ..)| *name == node)?;
+        let mut internal: BTreeSet<_> =
+            ports::essential(spec, spec::Role::ControlPlane, role).collect();
+        let api: BTreeSet<u16> = match role {
+            spec::Role::ControlPlane => {
+                internal.insert((Protocol::Tcp, ports::BACKUP_COPY));
+                let shared = spec
+                    .shared_address()
+                    .map(|_| ports::BALANCER_ON_CONTROL_PLANE);
+                shared
+                    .into_iter()
+                    .chain([Spec::apiserver(machine).port()])
+                    .collect()
+            }
+            spec::Role::Balancer => [spec.endpoint.port].into(),
+            spec::Role::Worker => BTreeSet::new(),
+        };
+        internal.retain(|(_, port)| !api.contains(port));
+        let mut sources = spec.network.open_ports_for.clone();
+        if sources.is_empty() {
+            sources.extend(
+                spec.control_plane
+                    .values()
+                    .chain(spec.workers.values())
+                    .map(|machine| machine.address.to_string()),
+            );
+        }
+        Some(Self {
+            node: Peer {
+                name: node.clone(),
+                address: machine.address,
+            },
+            api,
+            internal,
+            sources,
+            pods: (role != spec::Role::Balancer).then(|| spec.network.pods.clone()),
+        })
+    }
+
+    /// What a host records after it has added the rules.
+    pub fn digest(&self, firewall: Firewall) -> String {
+        digest(&(self, firewall))
+    }
+
+    /// One line for a shell, which adds the rules. Quorate prints it, or runs it.
+    pub fn commands(&self, firewall: Firewall) -> String {
+        // A saved plan could contain any text.
+        let plain =
+            |network: &String| network.replace(|c: char| !matches!(c, '0'..='9' | '.' | '/'), "");
+        let sources: Vec<String> = self.sources.iter().map(plain).collect();
+        let mut for_all: Vec<String> = self
+            .api
+            .iter()
+            .map(|port| match firewall {
+                Firewall::Ufw => format!("ufw allow {port}/tcp"),
+                Firewall::Firewalld => {
+                    format!("firewall-cmd -q $p --zone=$z --add-port={port}/tcp")
+                }
+            })
+            .collect();
+        for_all.extend(self.pods.iter().map(plain).map(|pods| match firewall {
+            Firewall::Ufw => format!("ufw allow from {pods}; ufw route allow from {pods}"),
+            Firewall::Firewalld => format!("firewall-cmd -q $p --zone=trusted --add-source={pods}"),
+        }));
+        let rules: Vec<String> = self
+            .internal
+            .iter()
+            .map(|(protocol, port)| match (firewall, protocol) {
+                (Firewall::Ufw, Protocol::Vrrp) => "'proto vrrp'".to_owned(),
+                (Firewall::Ufw, _) => format!("'port {port} proto {}'", protocol.name()),
+                (Firewall::Firewalld, Protocol::Vrrp) => "'protocol value=112'".to_owned(),
+                (Firewall::Firewalld, _) => {
+                    format!("'port port={port} protocol={}'", protocol.name())
+                }
+            })
+            .collect();
+        let add = match firewall {
+            Firewall::Ufw => "ufw allow from $s to any $r",
+            Firewall::Firewalld => {
+                "firewall-cmd -q $p --zone=$z --add-rich-rule=\"rule family=ipv4 source address=$s $r accept\""
+            }
+        };
+        if !rules.is_empty() {
+            for_all.push(format!(
+                "for s in {}; do for r in {}; do {add}; done; done",
+                sources.join(" "),
+                rules.join(" ")
+            ));
+        }
+        let (all, address) = (for_all.join("; "), self.node.address);
+        match firewall {
+            Firewall::Ufw => all,
+            // A reload would discard the rules that the owner has not saved.
+            Firewall::Firewalld => format!(
+                "z=$(firewall-cmd --get-zone-of-interface=$(ip -o address show to {address} | cut -d' ' -f2) 2>/dev/null) \
+                 || z=$(firewall-cmd --get-default-zone); for p in '' --permanent; do {all}; done"
+            ),
+        }
+    }
+}
+
+impl EndState for PortsOpened {
+    fn sentence(&self) -> String {
+        "the firewall admits the cluster's traffic".to_owned()
+    }
+
+    fn details(&self) -> Vec<String> {
+        let api = self
+            .api
+            .iter()
+            .map(|port| format!("TCP {port} for everyone"));
+        let internal = self.internal.iter().map(|(protocol, port)| {
+            format!("{} for {}", protocol.with(*port), self.sources.join(", "))
+        });
+        api.chain(internal)
+            .chain(
+                self.pods
+                    .iter()
+                    .map(|pods| format!("everything for {pods}")),
+            )
+            .collect()
+    }
+
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            limit_s: 300,
+            change: Needed::None,
+            host: Some(&self.node),
+            interruption: Interruption::None,
+            rollback: Rollback::Stays,
+            role: Role::Prepare,
+        }
+    }
+
+    fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
+        if let Some(system) = seen.host(on)?.system()?
+            && let Some(firewall) = system.firewall
+            && system.opened != Some(self.digest(firewall))
+        {
+            found.note(firewall.name(), "with the cluster's rules", "other rules");
+        }
+        Ok(())
+    }
+}
