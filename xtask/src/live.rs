@@ -31,6 +31,7 @@ pub enum Need {
     Packaging,
     Terraform,
     Cilium,
+    Guest,
     S3,
     LastRelease,
 }

@@ -86,6 +86,13 @@ pub const FOR_REPOSITORIES: &[Package] = &[
     },
 ];
 
+/// The emulator for tests with a kernel of their own.
+pub const QEMU: Package = Package {
+    name: "qemu-system-x86",
+    shows: "qemu-system-x86_64",
+    why: "runs a guest with Debian's kernel",
+};
+
 /// The linter of shell scripts.
 pub const SHELLCHECK: Package = Package {
     name: "shellcheck",

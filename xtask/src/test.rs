@@ -219,6 +219,9 @@ impl Test<'_> {
         if chains.clone().any(|it| it.needs.contains(&Need::Packaging)) {
             more.extend(machine::FOR_REPOSITORIES);
         }
+        if chains.clone().any(|it| it.needs.contains(&Need::Guest)) {
+            more.push(&machine::QEMU);
+        }
         let install = !self.options.no_install;
         match machine::ensure_packages_with(&mut self.progress, install, &more) {
             Err(error) if self.ci || !install => return Err(error),

@@ -59,6 +59,8 @@ pub enum Need {
     Terraform,
     /// Cilium's images, which take longer to build than their chains to run.
     Cilium,
+    /// QEMU.
+    Guest,
     /// moto, as a stand-in for S3.
     S3,
     /// The binary of the last release.

@@ -80,7 +80,7 @@ impl Test<'_> {
                 Need::LastRelease if std::env::var_os(EARLIER_BINARY).is_none() => {
                     variables.push((EARLIER_BINARY, build::last_release(&mut self.progress)?));
                 }
-                Need::LastRelease | Need::Packaging | Need::Cilium => {}
+                Need::LastRelease | Need::Packaging | Need::Guest | Need::Cilium => {}
             }
         }
         let release = match self.release.take() {

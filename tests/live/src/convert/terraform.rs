@@ -368,7 +368,7 @@ fn aws_at(stage: &mut Stage, address: SocketAddr) {
     stage.set("AWS_ENDPOINT_URL", OsStr::new(&url));
 }
 
-/// Adds to the guide's cluster file what its reader adds: an SSH key and the components.
+/// Adds an SSH key to the guide's cluster file. The hosts reach no repository, so they get a bundle.
 fn finished_file(stage: &Stage, adopted: &Adopted, key: &str) -> Result<String> {
     let path = adopted.directory.join("prod.yaml");
     let shown = fs::read_to_string(&path)?;
@@ -379,7 +379,10 @@ fn finished_file(stage: &Stage, adopted: &Adopted, key: &str) -> Result<String> 
         "components: {{ source: bundle, path: {} }}\n",
         stage.bundle.display()
     );
-    fs::write(&path, text + &components)?;
+    fs::write(
+        &path,
+        text.replace("components: { source: official }\n", &components),
+    )?;
     Ok(path.display().to_string())
 }
 

@@ -45,28 +45,35 @@ pub fn base() -> Result<PathBuf> {
     Ok(base.context("the hosts' base image is not there")?.rootfs())
 }
 
-/// Downloads the Debian packages that the base lacks, with all dependencies, from the apt sources of this machine.
+/// Downloads Debian packages, and their dependencies that the base lacks, from the apt sources of this machine.
 pub fn packages(stage: &Stage, base: &Path, names: &[&str]) -> Result<Vec<PathBuf>> {
     let cache = stage.directory.join("packages");
     fs::create_dir_all(cache.join("partial"))?;
     let setting = |name: &str, path: &Path| format!("{name}={}", path.display());
     let mut apt = Command::new("apt-get");
-    apt.args(["--yes", "--download-only", "--no-install-recommends"])
-        .args(["-o", "APT::Sandbox::User=root", "-o"])
-        .arg(setting(
-            "Dir::State::status",
-            &base.join("var/lib/dpkg/status"),
-        ))
-        .args(["-o", &setting("Dir::Cache", &cache)])
-        .args(["-o", &setting("Dir::Cache::archives", &cache)])
-        .arg("install")
-        .args(names);
-    let output = finish(&mut apt)?;
+    apt.args([
+        "--yes",
+        "--download-only",
+        "--reinstall",
+        "--no-install-recommends",
+    ])
+    .args(["-o", "APT::Sandbox::User=root", "-o"])
+    .arg(setting(
+        "Dir::State::status",
+        &base.join("var/lib/dpkg/status"),
+    ))
+    .args(["-o", &setting("Dir::Cache", &cache)])
+    .args(["-o", &setting("Dir::Cache::archives", &cache)])
+    .arg("install")
+    .args(names);
+    let mut output = finish(&mut apt)?;
     if !output.status.success() {
-        bail!(
-            "apt-get downloads no packages for images; run `apt-get update`\n{}",
-            said(&output)
-        );
+        // This machine's lists may be missing, or name packages that the mirror has dropped.
+        finish(Command::new("apt-get").arg("update"))?;
+        output = finish(&mut apt)?;
+    }
+    if !output.status.success() {
+        bail!("apt-get downloads no packages\n{}", said(&output));
     }
     let mut found: Vec<PathBuf> = fs::read_dir(&cache)?
         .filter_map(|entry| Some(entry.ok()?.path()))

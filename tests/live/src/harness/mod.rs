@@ -20,4 +20,5 @@ pub mod packages;
 pub mod pages;
 pub mod programs;
 pub mod stage;
+pub mod stock;
 pub mod workload;

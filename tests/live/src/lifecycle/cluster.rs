@@ -1,4 +1,4 @@
-//! A newcomer's cluster: the program from the Debian package, `quorate init`, three plain hosts over SSH, and official components. No bundle is within
+//! A newcomer's cluster: the program from the Debian package, `quorate init`, three stock servers over SSH, and official components. No bundle is within
 //! the program's reach. Package repositories and registry are on this machine, with the official names and layout. Start at [`Cluster::create`].
 
 use std::{fs, time::Duration};
@@ -16,9 +16,10 @@ use crate::{
         load::Load,
         packages,
         stage::{Stage, said},
+        stock,
     },
     servers::{official_repository::OfficialRepositories, registry::Registry},
-    upgrade::patch::NEW,
+    upgrade::{minor::stops, patch::NEW},
 };
 
 pub const NAME: &str = "live-newcomer";
@@ -54,6 +55,7 @@ impl Cluster {
         install(stage)?;
         let hosts = Bare::make(stage, NAME, &format!("{NETWORK}0/24"), &[])?;
         let repositories = OfficialRepositories::make(stage, GATEWAY.into())?;
+        repositories.mirror(stage, &stock::PACKAGES)?;
         let registry = Registry::start_with(stage, GATEWAY.into(), NEW)?;
         for host in HOSTS {
             add_host(stage, &hosts, &repositories, host)?;
@@ -61,11 +63,13 @@ impl Cluster {
         let nodes = HOSTS.map(|(host, _)| host).to_vec();
         let file = cluster_file(stage, &hosts, &repositories, &registry)?;
         pinned(stage, &hosts, &file, &nodes)?;
+        open_firewalls(stage, &hosts, &file)?;
         let plan = said(&stage.succeed(&["plan", "-f", &file])?);
         stage.check(
             "the plan has no bundle, and no warning about the endpoint",
             !plan.contains("bundle") && !plan.contains("Q0502"),
         );
+        refuses_a_fixed_address(stage, &hosts, &file)?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
         let api = reach_by_address(stage, &file)?;
         let token = populate_with(stage, &pause_image(stage)?)?;
@@ -142,7 +146,7 @@ pub fn pause_image(stage: &Stage) -> Result<String> {
     Ok(format!("registry.k8s.io/pause:{tag}"))
 }
 
-/// Boots a plain host. The checks get an etcdctl where Quorate does not look for one.
+/// Boots a cloud image with DHCP. The checks get an etcdctl where Quorate does not look for one.
 fn add_host(
     stage: &Stage,
     hosts: &Bare,
@@ -154,7 +158,44 @@ fn add_host(
     link(&stage.bundle.join("bin/etcdctl"), &etcdctl)?;
     hosts.power_on(host)?;
     hosts.ready(host)?;
-    hosts.run(host, &repositories.distribution).map(drop)
+    hosts.run(host, &repositories.distribution)?;
+    stock::like_cloud_image(hosts, host)?;
+    stock::lease_address(hosts, host)?;
+    match host {
+        "cp-2" => stock::start_firewall(hosts, host, "firewalld"),
+        "cp-3" | "cp-4" => stock::start_firewall(hosts, host, "ufw"),
+        _ => Ok(()),
+    }
+}
+
+/// The plan is refused until the printed commands have run. For later hosts, the cluster file lets Quorate open the ports.
+fn open_firewalls(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    for host in ["cp-2", "cp-3"] {
+        let ports = "TCP 2379, TCP 2380, TCP 6443, TCP 10250, UDP 8472, VRRP";
+        hosts.run(host, &stock::refused_ports(stage, file, host, ports)?)?;
+    }
+    stage.succeed(&["plan", "-f", file])?;
+    let text = fs::read_to_string(file)?;
+    let key = format!("\nnetwork:\n  openPortsFor: [{NETWORK}0/24]\n");
+    Ok(fs::write(file, text.replace("\nnetwork:\n", &key))?)
+}
+
+/// Like a cloud's network, a rule drops what one host sends from the shared address.
+fn refuses_a_fixed_address(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    let rule = format!("OUTPUT -s {SHARED} -j DROP");
+    hosts.run("cp-3", &format!("iptables -I {rule}"))?;
+    stops(
+        stage,
+        &["apply", "--yes", "-f", file],
+        &["cannot move to this host"],
+    )?;
+    let is_clean =
+        format!("test ! -e /etc/kubernetes/pki -a -z \"$(ip address show to {SHARED})\"");
+    stage.check(
+        "no host has begun the bootstrap, or has kept the address",
+        HOSTS.iter().all(|(host, _)| hosts.holds(host, &is_clean)),
+    );
+    hosts.run("cp-3", &format!("iptables -D {rule}")).map(drop)
 }
 
 /// Gets a kubeconfig, and points it to the shared address: this machine does not resolve the endpoint's name.

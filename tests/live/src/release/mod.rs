@@ -6,11 +6,24 @@ pub mod conformance;
 pub mod conformance_images;
 pub mod conformance_suite;
 pub mod earlier_release;
+mod guest;
 pub mod readme;
+mod stock_kernel;
 
-use crate::catalogue::{Chain, DEFAULT, Need, Scenario, Tier};
+use crate::catalogue::{Chain, DEFAULT, Need, OLDEST, Scenario, Tier};
 
 pub const CHAINS: &[Chain] = &[
+    Chain {
+        name: "stock-kernel",
+        tier: Tier::Release,
+        kubernetes: OLDEST,
+        needs: &[Need::Packaging, Need::Guest],
+        scenarios: &[Scenario {
+            name: "stock-kernel",
+            about: "Debian's kernel in QEMU: modules, cgroup v2, enforcing SELinux, a power cut, a reboot and a local host",
+            run: stock_kernel::run,
+        }],
+    },
     Chain {
         name: "cargo-install",
         tier: Tier::Release,

@@ -19,7 +19,7 @@ use super::{
     file_server::FileServer,
 };
 use crate::{
-    harness::{bare::Bare, stage::Stage},
+    harness::{bare::Bare, go_module, images, programs::shell, stage::Stage},
     upgrade::minor::stops,
 };
 
@@ -40,8 +40,10 @@ pub struct OfficialRepositories {
     pub components: String,
     /// A shell script that makes the distribution's repository the only one of a host.
     pub distribution: String,
-    /// The folder of Kubernetes' repository, its key, and the folder in which packages are built.
-    kubernetes: (PathBuf, Key, PathBuf),
+    /// The key of Kubernetes' repositories, and the folder in which packages are built.
+    kubernetes: (Key, PathBuf),
+    /// The folder of all repositories.
+    root: PathBuf,
     /// The folder of the vendor's repository, its suite, and its key.
     vendor: (PathBuf, String, Key),
     _server: FileServer,
@@ -78,30 +80,90 @@ impl OfficialRepositories {
         Package::named("containerd", "1.6.20~ds1-1").build(&makers, &distribution.join(POOL))?;
         publish(&distribution, &vendor, "now")?;
 
-        let server = FileServer::start(root, at)?;
+        let server = FileServer::start(root.clone(), at)?;
         let url = format!("http://{}", server.address);
         Ok(Self {
             version,
             components: components(stage, &url, &owner, &vendor)?,
             distribution: as_only_source(&format!("{url}/debian/"), &vendor.public()?),
-            kubernetes: (kubernetes, owner, makers),
+            kubernetes: (owner, makers),
             vendor: (vendors, suite.to_owned(), vendor),
+            root,
             _server: server,
         })
     }
 
-    /// Publishes the packages of a later patch release, and returns their version.
+    /// Publishes the packages of a later release, and returns their version.
     pub fn add(&self, stage: &Stage, release: &str) -> Result<String> {
-        let (folder, owner, makers) = &self.kubernetes;
+        let (owner, makers) = &self.kubernetes;
+        let (minor, _) = release
+            .rsplit_once('.')
+            .context("a version has three numbers")?;
+        let folder = &self.root.join(format!("core:/stable:/v{minor}/deb"));
         let bundle = stage.bundle.with_file_name(release);
         add_release(folder, owner, makers, &bundle, release)
+    }
+
+    /// Adds Debian's own packages to the distribution's repository.
+    pub fn mirror(&self, stage: &Stage, names: &[&str]) -> Result<()> {
+        let folder = self.root.join("debian");
+        for (number, file) in images::packages(stage, &base_of_hosts()?, names)?
+            .iter()
+            .enumerate()
+        {
+            fs::hard_link(file, folder.join(POOL).join(format!("{number}.deb")))?;
+        }
+        publish(&folder, &self.vendor.2, "now")
+    }
+
+    /// Adds the containerd of Ubuntu 24.04 to the distribution's repository. `tests/live/containerd` pins its source.
+    pub fn add_containerd_2_2_1(&self) -> Result<()> {
+        const MODULE: &str = "github.com/containerd/containerd/v2";
+        let (programs, folder) = (
+            go_module::output("containerd", "2.2.1")?,
+            self.root.join("debian"),
+        );
+        let mut package = Package::named("containerd", "2.2.1-1").with(
+            Content::Text(CONTAINERD_UNIT),
+            "usr/lib/systemd/system/containerd.service",
+            0o644,
+        );
+        for name in ["containerd", "containerd-shim-runc-v2", "ctr"] {
+            let program = programs.join(name);
+            // With the flags of a bundle, Go has compiled most packages already.
+            go_module::run(
+                "containerd",
+                &[
+                    "build",
+                    "-trimpath",
+                    "-buildvcs=false",
+                    "-gcflags=all=-dwarf=false",
+                    "-tags=no_btrfs,no_devmapper,no_zfs",
+                    &format!("-ldflags=-s -w -X {MODULE}/version.Version=2.2.1"),
+                    "-o",
+                    &program.to_string_lossy(),
+                    &format!("{MODULE}/cmd/{name}"),
+                ],
+            )?;
+            package = package.with(Content::File(program), &format!("usr/bin/{name}"), 0o755);
+        }
+        package.fields = "Depends: runc\n".into();
+        package.after = Some(START_CONTAINERD);
+        package.build(&self.kubernetes.1, &folder.join(POOL))?;
+        publish(&folder, &self.vendor.2, "now")
+    }
+
+    /// Changes the expiry of Kubernetes' key, in gpg's words, and writes the file that the cluster file names.
+    pub fn set_expiry(&self, stage: &Stage, expiry: &str) -> Result<()> {
+        let gpg = format!("gpg --batch --homedir {}", self.kubernetes.0.home.display());
+        shell(stage, &format!("{gpg} --quick-set-expire $({gpg} -K --with-colons | grep -m1 ^fpr | cut -d: -f10) {expiry}; {gpg} -a --export >kubernetes.asc")).map(drop)
     }
 
     /// Publishes a revision of containerd.
     pub fn update_containerd(&self, stage: &Stage, revision: Revision) -> Result<()> {
         let (vendors, suite, vendor) = &self.vendor;
         let package = containerd_io(stage, &base_of_hosts()?, revision)?;
-        package.build(&self.kubernetes.2, &vendors.join(POOL))?;
+        package.build(&self.kubernetes.1, &vendors.join(POOL))?;
         publish_suite(vendors, suite, vendor)
     }
 }

@@ -8,6 +8,7 @@ pub mod cilium_build;
 mod dnf;
 mod flannel;
 mod hosts;
+mod stock;
 
 use quorate_local::System;
 
@@ -15,6 +16,34 @@ use self::cilium::Proxy;
 use crate::catalogue::{Chain, DEFAULT, Need, OLDEST, PATCH_PAIR, Scenario, Tier};
 
 pub const CHAINS: &[Chain] = &[
+    Chain {
+        name: "stock",
+        tier: Tier::Full,
+        kubernetes: &[OLDEST[0], stock::NEW],
+        needs: &[Need::Packaging],
+        scenarios: &[
+            Scenario {
+                name: "stock-flannel",
+                about: "Flannel uses the private interface; `status` reports another one, and `tune` corrects it",
+                run: |stage| stage.shared(stock::Servers::create, stock::flannel),
+            },
+            Scenario {
+                name: "stock-reboot",
+                about: "open ports and the endpoint's name survive a boot with cloud-init",
+                run: |stage| stage.shared(stock::Servers::create, stock::reboot),
+            },
+            Scenario {
+                name: "stock-restore",
+                about: "a backup is restored with containerd 2.2.1",
+                run: |stage| stage.shared(stock::Servers::create, stock::restore),
+            },
+            Scenario {
+                name: "stock-upgrade",
+                about: "a minor upgrade of official components names an expired key, and renews the certificates",
+                run: |stage| stage.shared(stock::Servers::create, stock::upgrade),
+            },
+        ],
+    },
     Chain {
         name: "debian-14",
         tier: Tier::Full,

@@ -36,6 +36,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     for node in nodes {
         hosts.run(node, &repositories.distribution)?;
     }
+    // No repository offers it, and without a shared address that must not stop anything.
+    hosts.run(NODE, "dpkg --purge nftables")?;
     let mirror = registry.url();
     let rest = format!(
         "workers: {{ hosts: [{{ name: {WORKER}, address: {} }}] }}\n\
