@@ -10,6 +10,7 @@ use crate::{
     convert::conversion::pinned,
     create::bring_up::healthy,
     harness::{bare::Bare, judge::has_nothing_to_do, stage::Stage, stock},
+    maintenance::certificates::issuing,
     servers::{official_repository::OfficialRepositories, registry::Registry},
     upgrade::{
         minor::{KUBECTL, is_complete, name_version, stops},
@@ -185,8 +186,11 @@ pub fn upgrade(
         hosts.run(NODE, names)?,
     );
     let lasting = "cd /etc/kubernetes/pki; sha256sum front-proxy-client.*";
-    let for_ten_years = hosts.run(NODE, &format!("cd /etc/kubernetes/pki
-         openssl x509 -in front-proxy-client.crt -CA front-proxy-ca.crt -CAkey front-proxy-ca.key -days 3650 -out new; mv new front-proxy-client.crt; {lasting}"))?;
+    hosts.run(
+        NODE,
+        &issuing(stage, "43800h").replace("renew all", "renew front-proxy-client"),
+    )?;
+    let for_five_years = hosts.run(NODE, lasting)?;
     let version = repositories.add(stage, NEW)?;
     name_version(stage, file, NEW)?;
     let upgrade = ["upgrade", "--to", NEW, "--yes", "-f", file];
@@ -221,7 +225,7 @@ pub fn upgrade(
     stage.check_eq(
         "one that outlasts a new one stays, with its key",
         &hosts.run(NODE, lasting)?,
-        &for_ten_years,
+        &for_five_years,
     );
     is_complete(stage, file)
 }
