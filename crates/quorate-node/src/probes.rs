@@ -24,6 +24,13 @@ const WITHIN: Duration = Duration::from_secs(4);
 const PAYLOAD: &[u8] = b"quorate tests this port";
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
+/// How a reset shows. A load balancer without backends sends one so soon after the handshake that `connect` may report it.
+const RESETS: [io::ErrorKind; 3] = [
+    io::ErrorKind::ConnectionRefused,
+    io::ErrorKind::ConnectionReset,
+    io::ErrorKind::BrokenPipe,
+];
+
 /// The probes that failed.
 pub(crate) async fn answer(question: PortQuestion) -> Vec<Probe> {
     let (PortQuestion::Send(probes) | PortQuestion::Receive(probes)) = &question;
@@ -49,7 +56,7 @@ pub(crate) async fn responds(from: IpAddr, to: SocketAddr, within: Duration) -> 
     timeout(within, connect).await.is_ok_and(|result| {
         result
             .err()
-            .is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+            .is_none_or(|error| RESETS.contains(&error.kind()))
     })
 }
 
