@@ -64,7 +64,7 @@ pub struct Hardware {
     pub lacks_etcdutl: bool,
     /// Its firewall, and what its system lacks. `None`: it reports neither.
     pub system: Option<Box<System>>,
-    /// Ports that other hosts cannot reach. 0 stands for VRRP.
+    /// Ports that other hosts cannot reach. VRRP counts as port 0.
     pub closed_ports: BTreeSet<u16>,
     /// The network delivers no other address to it than its own.
     pub has_fixed_address: bool,

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::{
     create::bring_up::{healthy, nothing_to_do},
     harness::{bare::Bare, judge::has_nothing_to_do, stage::Stage},
+    upgrade::minor::KUBECTL,
 };
 
 const NAME: &str = "live-earlier";
@@ -24,8 +25,14 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
 /// With a shared address.
 pub fn shared(stage: &mut Stage) -> Result<()> {
-    take_over(stage, "on: masters")?;
+    let file = take_over(stage, "on: masters")?;
     let hosts = Bare::open(NAME)?;
+    let pods = format!("{KUBECTL} -n kube-flannel get pods -o json");
+    let told = || anyhow::Ok(hosts.run("cp-1", &pods)?.matches("FLANNELD_IFACE").count());
+    stage.check_eq("`apply` has not restarted Flannel", &told()?, &0);
+    stage.succeed(&["tune", "--yes", "-f", &file])?;
+    stage.check_eq("`tune` gives Flannel each node's address", &told()?, &4);
+    healthy(stage, &file, Duration::from_secs(60))?;
     for node in ["cp-1", "cp-2", "cp-3"] {
         let updated = format!(
             "systemctl is-active quorate-shared-address-watchdog && grep /{}/ /etc/quorate/balancer-serves",
