@@ -160,7 +160,8 @@ pub(super) fn check(
         network: NetworkSpec {
             cni,
             without_kube_proxy,
-open_ports_for,            pods: nets.pods.net.to_string(),
+            open_ports_for,
+            pods: nets.pods.net.to_string(),
             services: nets.services.net.to_string(),
         },
         provider: match kind {
