@@ -30,6 +30,8 @@ pub fn shared(stage: &mut Stage) -> Result<()> {
     let pods = format!("{KUBECTL} -n kube-flannel get pods -o json");
     let told = || anyhow::Ok(hosts.run("cp-1", &pods)?.matches("FLANNELD_IFACE").count());
     stage.check_eq("`apply` has not restarted Flannel", &told()?, &0);
+    // The model only knows the Flannel of this release.
+    stage.tell(NAME, Happened::ByHand);
     stage.succeed(&["tune", "--yes", "-f", &file])?;
     stage.check_eq("`tune` gives Flannel each node's address", &told()?, &4);
     healthy(stage, &file, Duration::from_secs(60))?;
