@@ -24,7 +24,7 @@ pub(crate) enum Tier {
     /// Does not respond, or was never seen ready. Chosen only if there is nothing better: an attempt that may fail is better than refusing the
     /// client.
     Last,
-    /// Drained by a request. Never chosen.
+    /// Drained by a request, or the load balancer is cut off. Never chosen.
     Never,
 }
 

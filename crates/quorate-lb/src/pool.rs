@@ -1,6 +1,8 @@
 //! All backends together. Events go into [`crate::health::step`], and the resulting states decide where connections go. This is the only place that
 //! compares one backend with the others.
 
+mod stranded;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -77,6 +79,7 @@ struct Member {
     looked: bool,
     last_answer: Option<Duration>,
     question: Question,
+    etcd: stranded::Etcd,
     readyz: Option<(ReadyzStatus, Duration)>,
     error: Option<String>,
     suspected: u64,
@@ -193,12 +196,13 @@ impl Pool {
             last_answer: None,
             question: Question::asked(now),
             readyz: None,
+            etcd: stranded::Etcd::Works,
             error: None,
             suspected: 0,
             ejected: 0,
         };
         inner.members.insert(id, member);
-        inner.publish(id);
+        inner.publish();
         id
     }
 
@@ -208,7 +212,7 @@ impl Pool {
         if let Some(member) = inner.members.get_mut(&id) {
             member.leaving = leaving;
         }
-        inner.judge_openness();
+        inner.publish();
     }
 
     pub(crate) fn forget(&self, id: MemberId) {
@@ -338,7 +342,7 @@ impl Pool {
                 State::Unknown | State::Up | State::NotReady | State::Closed => {}
             }
             log_change(&backend, before, after, event, member.error.as_deref());
-            inner.publish(id);
+            inner.publish();
         }
         if answered {
             inner.answered_beside(id, now);
@@ -451,7 +455,7 @@ impl Pool {
         if let Some(member) = inner.members.get_mut(&id) {
             member.drained = drained;
         }
-        inner.publish(id);
+        inner.publish();
         info!(backend = name, drained, "drain");
         Ok(())
     }
@@ -522,12 +526,14 @@ impl Inner {
         }
     }
 
-    /// Publishes the state of a backend to the data path.
-    fn publish(&mut self, id: MemberId) {
-        if let Some(member) = self.members.get(&id) {
-            member
-                .backend
-                .set_tier(Tier::of(member.tracker.state(), member.drained));
+    /// Publishes the states to the data path.
+    fn publish(&mut self) {
+        let is_cut_off = self.is_cut_off();
+        for member in self.members.values() {
+            member.backend.set_tier(Tier::of(
+                member.tracker.state(),
+                member.drained || is_cut_off,
+            ));
         }
         self.judge_openness();
     }

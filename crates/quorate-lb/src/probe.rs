@@ -284,16 +284,16 @@ async fn ended<T>(
     }
 }
 
-fn record_answer(pool: &Pool, id: MemberId, answer: Readyz, broken: &mut u32) {
-    match answer {
+pub(crate) fn record_answer(pool: &Pool, id: MemberId, answer: Readyz, broken: &mut u32) {
+    match &answer {
         Readyz::Said(200, body) => {
             *broken = 0;
-            pool.note_readyz(id, 200, &body);
+            pool.note_readyz(id, 200, body);
             pool.event(id, Event::Ready);
         }
         Readyz::Said(code, body) => {
             *broken = 0;
-            pool.note_readyz(id, code, &body);
+            pool.note_readyz(id, *code, body);
             pool.note_error(id, &format!("/readyz returned {code}"));
             pool.event(id, Event::NotReady);
         }
@@ -303,13 +303,14 @@ fn record_answer(pool: &Pool, id: MemberId, answer: Readyz, broken: &mut u32) {
         }
         Readyz::Broken(why) => {
             *broken += 1;
-            pool.note_error(id, &why);
+            pool.note_error(id, why);
             // A single failure may be the first sign of a shutdown. A second one while PINGs are answered means not ready.
             if *broken >= 2 {
                 pool.event(id, Event::NotReady);
             }
         }
     }
+    pool.judge_etcd(id, &answer);
 }
 
 fn note_lateness(pool: &Pool, deadline: Instant) {

@@ -107,7 +107,7 @@ ExecStart={binary} lb run --config {config}
 ExecReload=/bin/kill -HUP $MAINPID
 Restart=always
 RestartSec=100ms
-WatchdogSec=10s
+WatchdogSec=6s
 TimeoutStopSec=60s
 RuntimeDirectory=quorate
 # Others keep files there, and secrets among them.

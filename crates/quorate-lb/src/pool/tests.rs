@@ -201,3 +201,64 @@ async fn the_first_look_waits_for_everyone_and_for_nobody_gone() {
     rig.pool.event(id, Event::Refused);
     look.await.expect("seen");
 }
+
+fn answers(rig: &Rig, id: MemberId, code: u16, body: &str) {
+    crate::probe::record_answer(
+        &rig.pool,
+        id,
+        crate::readyz::Readyz::Said(code, body.into()),
+        &mut 0,
+    );
+}
+
+const NO_ETCD: &str = "[+]ping ok\n[-]etcd failed: reason withheld\n";
+
+#[tokio::test(start_paused = true)]
+async fn clients_leave_a_backend_without_etcd_only_for_one_that_is_up() {
+    for (body, other, is_drained, resets) in [
+        (NO_ETCD, (200, "ok"), false, 1),
+        (NO_ETCD, (200, "ok"), true, 0),
+        (NO_ETCD, (500, NO_ETCD), false, 0),
+        ("[+]etcd ok\n[-]shutdown failed", (200, "ok"), false, 0),
+    ] {
+        let rig = rig(2);
+        rig.pool.set_drained("a", is_drained, false).unwrap();
+        for expected in [0, 0, resets, resets] {
+            answers(&rig, 1, 500, body);
+            answers(&rig, 2, other.0, other.1);
+            assert_eq!(*rig.resets.lock().unwrap(), vec!["a"; expected], "{body}");
+            tokio::time::advance(MS(1000)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minority_without_etcd_takes_no_clients() {
+    let rig = rig(3);
+    let refuses = || {
+        rig.pool
+            .lock()
+            .members
+            .values()
+            .all(|member| member.backend.tier() == Tier::Never)
+    };
+    let dies = |id| {
+        rig.pool.event(
+            id,
+            Event::Silent {
+                lasted: MS(5000),
+                others_answer: true,
+                host_answers: false,
+            },
+        )
+    };
+    dies(3);
+    answers(&rig, 1, 500, NO_ETCD);
+    answers(&rig, 2, 500, NO_ETCD);
+    assert!(!refuses(), "two of three may elect a leader");
+    dies(2);
+    rig.pool.event(1, Event::Refused);
+    assert!(refuses(), "also while the API server restarts");
+    answers(&rig, 1, 200, "ok");
+    assert!(!refuses(), "a recovered survivor serves alone");
+}
