@@ -1,5 +1,6 @@
 //! Functions and data that all other crates need. They are independent of clusters and hosts.
 //!
+//! - [`duration`] reads lengths of time.
 //! - [`escape`] makes untrusted text safe for terminals, logs and messages.
 //! - [`file`] writes files that are either complete or absent, also after a power loss.
 //! - [`lock`] locks files.
@@ -8,6 +9,7 @@
 //! - [`timeouts`] lengthens time limits for slow hosts.
 //! - [`utc`] reads the clock, and converts times to text and back.
 
+pub mod duration;
 pub mod escape;
 pub mod file;
 pub mod lock;

@@ -3,7 +3,7 @@
 //! Each acknowledged write has the revision at which etcd stored it, and revisions have one order for all writes. So the checker needs no search: it
 //! sorts, and compares with real time and with the final, consistent list. A write without a response may have happened or not.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,24 @@ pub enum Outcome {
     Unknown,
 }
 
+impl Outcome {
+    /// Whether the client was told that the object exists.
+    pub fn is_acknowledged(&self) -> bool {
+        matches!(self, Self::Acknowledged { .. } | Self::FoundThere)
+    }
+}
+
+/// A consistent read that did not find a written object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EmptyRead {
+    /// The object's name.
+    pub name: String,
+    /// Who was asked.
+    pub server: String,
+    /// When it was sent, since the test began.
+    pub sent: Duration,
+}
+
 /// A rule that the history violates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "violation")]
@@ -68,6 +86,13 @@ pub enum Violation {
         /// The write that was sent after that.
         later: String,
     },
+    /// A read did not find a write that was acknowledged before it.
+    StaleRead {
+        /// The write's name.
+        name: String,
+        /// Who was asked.
+        server: String,
+    },
     /// The watch did not report an acknowledged write.
     Unwatched {
         /// Its name.
@@ -82,6 +107,63 @@ pub enum Violation {
         /// Its revision.
         revision: u64,
     },
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lost { name } => write!(f, "{name} was acknowledged, and is lost"),
+            Self::Moved {
+                name,
+                acknowledged,
+                found,
+            } => write!(
+                f,
+                "{name} was acknowledged at revision {acknowledged}, and is stored at {found}"
+            ),
+            Self::Ghost { name } => write!(f, "{name} was refused, and exists"),
+            Self::OutOfOrder { earlier, later } => {
+                write!(f, "{later} is stored before {earlier}, which preceded it")
+            }
+            Self::StaleRead { name, server } => write!(
+                f,
+                "a read from {server} did not find {name}, which was acknowledged before"
+            ),
+            Self::Unwatched { name } => write!(f, "a watch has missed {name}"),
+            Self::WatchedOutOfOrder {
+                name,
+                before,
+                revision,
+            } => write!(
+                f,
+                "a watch reported {name} at revision {revision}, after {before}"
+            ),
+        }
+    }
+}
+
+/// Finds reads that had to see a write. One that is gone in the end is lost, not stale.
+pub(crate) fn stale_reads(
+    writes: &[Write],
+    found: &BTreeMap<String, u64>,
+    reads: &[EmptyRead],
+) -> Vec<Violation> {
+    let ends: BTreeMap<_, _> = writes
+        .iter()
+        .filter(|write| write.outcome.is_acknowledged())
+        .map(|write| (&write.name, write.ended))
+        .collect();
+    reads
+        .iter()
+        .filter(|read| {
+            found.contains_key(&read.name)
+                && ends.get(&read.name).is_some_and(|ended| *ended < read.sent)
+        })
+        .map(|read| Violation::StaleRead {
+            name: read.name.clone(),
+            server: read.server.clone(),
+        })
+        .collect()
 }
 
 /// Checks the writes against the final list (name to revision of creation), and against the events of the watch in their order.
@@ -151,7 +233,7 @@ fn real_time_order(writes: &[Write], violations: &mut Vec<Violation>) {
     }
 }
 
-fn watch(writes: &[Write], watched: &[(String, u64)], violations: &mut Vec<Violation>) {
+pub(crate) fn watch(writes: &[Write], watched: &[(String, u64)], violations: &mut Vec<Violation>) {
     let mut before = 0;
     let mut told = BTreeMap::new();
     for (name, revision) in watched {
@@ -272,6 +354,19 @@ mod tests {
             check(&writes, &found, &watched)[0],
             Violation::WatchedOutOfOrder { .. }
         ));
+    }
+
+    #[test]
+    fn a_read_is_only_stale_after_the_acknowledgement() {
+        let (writes, found, _) = history();
+        for (sent_ms, stale) in [(74, 0), (76, 1)] {
+            let read = EmptyRead {
+                name: "w-7".into(),
+                server: "cp-2".into(),
+                sent: Duration::from_millis(sent_ms),
+            };
+            assert_eq!(stale_reads(&writes, &found, &[read]).len(), stale);
+        }
     }
 
     #[test]

@@ -1,53 +1,74 @@
-//! The scheduler and the controller manager of a frozen host, if they lead.
+//! The leading scheduler and controller manager.
 //!
-//! After the host is thawed, one that has lost its Lease still reports that it is healthy. It exits only at its renew deadline, by default ten seconds
+//! After a fault, one that has lost its Lease still reports that it is healthy. It exits only at its renew deadline, by default ten seconds
 //! later. The cluster has not recovered before that.
 
 use quorate_kube::{Client, KubeError, Reason};
-use quorate_plan::NodeName;
+use quorate_plan::{NodeName, Observation};
 use serde_json::Value;
 
 use crate::probe::REQUEST_MAX;
 
 /// The names of the components, and of their Leases.
-const COMPONENTS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
+pub(crate) const COMPONENTS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
 /// A process that held its component's Lease before the fault.
 pub(crate) struct Leader {
     pub(crate) component: &'static str,
     pub(crate) node: NodeName,
-    identity: String,
+    pub(crate) identity: String,
     container: Option<String>,
     /// The Lease's `renewTime` at the first look after the fault.
     renewed: Option<Value>,
 }
 
-/// The leaders that run on this node.
-pub(crate) async fn on(client: &Client, node: &NodeName) -> Result<Vec<Leader>, KubeError> {
+/// The holder of a Lease. Its identity begins with the host's name, which need not be that of the node.
+pub(crate) async fn holder(
+    client: &Client,
+    component: &str,
+    seen: &Observation,
+) -> Result<Option<(NodeName, String)>, KubeError> {
+    let lease = lease(client, component).await?;
+    let identity = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
+    let host = identity.rsplit_once('_').unwrap_or_default().0;
+    let has_name = |node: &&NodeName| {
+        seen.host(node)
+            .and_then(|facts| facts.machine.get())
+            .is_ok_and(|machine| machine.hostname.eq_ignore_ascii_case(host))
+    };
+    let node = seen
+        .hosts
+        .keys()
+        .find(|node| node.as_str() == host)
+        .or_else(|| seen.hosts.keys().find(has_name));
+    Ok(node.map(|node| (node.clone(), identity.to_owned())))
+}
+
+/// The current leaders.
+pub(crate) async fn all(client: &Client, seen: &Observation) -> Result<Vec<Leader>, KubeError> {
     let mut leaders = Vec::new();
     for component in COMPONENTS {
-        let (lease, pod) = read(client, component, node).await?;
-        leaders.extend(Leader::of(component, node, &lease, &pod));
+        if let Some((node, identity)) = holder(client, component, seen).await? {
+            let container = container(&pod(client, component, &node).await?).map(str::to_owned);
+            leaders.push(Leader {
+                component,
+                node,
+                identity,
+                container,
+                renewed: None,
+            });
+        }
     }
     Ok(leaders)
 }
 
 impl Leader {
-    fn of(component: &'static str, node: &NodeName, lease: &Value, pod: &Value) -> Option<Self> {
-        let identity = lease["spec"]["holderIdentity"].as_str()?;
-        let (host, _uuid) = identity.rsplit_once('_')?;
-        (host == node.as_str()).then(|| Self {
-            component,
-            node: node.clone(),
-            identity: identity.to_owned(),
-            container: container(pod).map(str::to_owned),
-            renewed: None,
-        })
-    }
-
     /// Whether it has restarted, or has renewed its Lease since the first call.
     pub(crate) async fn has_recovered(&mut self, client: &Client) -> Result<bool, KubeError> {
-        let (lease, pod) = read(client, self.component, &self.node).await?;
+        let (lease, pod) = (
+            lease(client, self.component).await?,
+            pod(client, self.component, &self.node).await?,
+        );
         Ok(self.is_recovered_in(&lease, &pod))
     }
 
@@ -62,17 +83,23 @@ impl Leader {
     }
 }
 
-/// The component's Lease, and its mirror pod on the node. Either is `null` if it does not exist yet, as in a new cluster.
-async fn read(
-    client: &Client,
-    component: &str,
-    node: &NodeName,
-) -> Result<(Value, Value), KubeError> {
-    let lease = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{component}");
-    let pod = format!("/api/v1/namespaces/kube-system/pods/{component}-{node}");
-    Ok((get(client, &lease).await?, get(client, &pod).await?))
+async fn lease(client: &Client, component: &str) -> Result<Value, KubeError> {
+    get(
+        client,
+        &format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{component}"),
+    )
+    .await
 }
 
+async fn pod(client: &Client, component: &str, node: &NodeName) -> Result<Value, KubeError> {
+    get(
+        client,
+        &format!("/api/v1/namespaces/kube-system/pods/{component}-{node}"),
+    )
+    .await
+}
+
+/// `null`: it does not exist yet, as in a new cluster.
 async fn get(client: &Client, path: &str) -> Result<Value, KubeError> {
     match Box::pin(client.get(path, REQUEST_MAX)).await {
         Err(error) if matches!(error.reason(), Some(Reason::NotFound)) => Ok(Value::Null),
@@ -99,20 +126,19 @@ mod tests {
         json!({ "status": { "containerStatuses": [{ "containerID": container }] } })
     }
 
-    fn leader(lease: &Value) -> Option<Leader> {
-        Leader::of("kube-scheduler", &node("cp-1"), lease, &pod("old"))
-    }
-
-    #[test]
-    fn only_the_holder_leads() {
-        for other in [lease("cp-10_a", "1"), lease("", "1"), Value::Null] {
-            assert!(leader(&other).is_none(), "{other}");
+    fn leader() -> Leader {
+        Leader {
+            component: "kube-scheduler",
+            node: node("cp-1"),
+            identity: "cp-1_a".into(),
+            container: Some("old".into()),
+            renewed: None,
         }
     }
 
     #[test]
     fn a_leader_that_lost_its_lease_has_to_restart() {
-        let mut leader = leader(&lease("cp-1_a", "1")).unwrap();
+        let mut leader = leader();
         assert!(!leader.is_recovered_in(&lease("cp-2_b", "2"), &pod("old")));
         assert!(!leader.is_recovered_in(&lease("cp-2_b", "3"), &pod("old")));
         assert!(!leader.is_recovered_in(&lease("cp-2_b", "3"), &Value::Null));
@@ -121,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_kept_its_lease_has_to_renew_it() {
-        let mut leader = leader(&lease("cp-1_a", "1")).unwrap();
+        let mut leader = leader();
         // This renewal may be from before the fault.
         assert!(!leader.is_recovered_in(&lease("cp-1_a", "2"), &pod("old")));
         assert!(!leader.is_recovered_in(&lease("cp-1_a", "2"), &pod("old")));

@@ -1,18 +1,23 @@
-//! Failure tests: a real fault under load, with measurements and a result. The report shows the cost of a failure. Quorate does not promise one.
+//! Drills: real faults under load, with measurements and a verdict. Start at [`Runner`].
 //!
-//! Start at [`power_loss::run`]. A test consists of a fault, what clients observe of it ([`probe`]: new connections, kept connections, writes, a
-//! watch), and invariants that the recorded history must keep ([`history`]). The most important one is that no acknowledged write is lost.
-//!
-//! Clusters that are not marked as disposable are not tested unless the operator names them.
+//! `quorate-plan` has the faults and their guard, and hosts inject and revert them. Here, [`probe`] records what clients observe, [`history`] checks
+//! that against what is stored in the end, `verdict` compares the times with the objectives, and [`report`] shows the results.
 
-pub mod fault;
+mod error;
+mod experiment;
 pub mod history;
+mod injector;
 mod leaders;
-pub mod power_loss;
+pub mod preflight;
 pub mod probe;
 pub mod report;
+mod routes;
+mod runner;
 pub mod timeline;
+mod verdict;
+mod witness;
+mod workload;
 
-pub use fault::{Fault, Faults};
-pub use power_loss::{Drill, DrillError, Target, run};
-pub use report::Report;
+pub use error::DrillError;
+pub use routes::Access;
+pub use runner::{Drill, Runner};

@@ -4,22 +4,31 @@
 //! which creates an object, and one *watch* that receives all of them. Requests start on schedule, whatever happened to the earlier ones. If etcd
 //! forwards a proposal to a leader that has just failed, the request hangs until its time limit. It then counts as one slow or failed request, and
 //! does not hide when the API served again. The client library retries nothing. Each stream itself retries a failed request once, and records both
-//! attempts.
+//! attempts. In a drill, each API server also gets writes, reads of the newest acknowledged write, and a watch.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+mod stream;
 
-use quorate_kube::{Client, KubeError, Kubeconfig, Request, WatchKind};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use quorate_kube::{Client, KubeError, Kubeconfig};
 use serde_json::json;
 use tokio::{
-    sync::{Mutex, watch},
-    task::{JoinHandle, JoinSet},
+    sync::{Mutex, MutexGuard, watch},
+    task::JoinSet,
     time::Instant,
 };
 
 use crate::{
-    history::{Outcome, Write},
-    timeline::{Sample, Timeline},
+    history::{self, EmptyRead, Outcome, Violation, Write},
+    timeline::Timeline,
 };
+use stream::{Stream, stored};
+
+/// The label of the load's namespace.
+pub(crate) const LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "quorate-drill");
+
+/// Time between two writes to a single server. Kubernetes deletes the objects of a namespace one by one, a few dozen a second.
+const SERVER_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time between the starts of two requests of a stream. Gaps shorter than twice this time cannot be detected.
 pub const PERIOD: Duration = Duration::from_millis(50);
@@ -42,16 +51,57 @@ pub struct Seen {
     pub watched: Vec<(String, u64)>,
     /// The times at which the watch was interrupted.
     pub watch_cuts: Vec<Duration>,
+    /// The reads that did not find their object.
+    pub empty_reads: Vec<EmptyRead>,
+    /// The records of single servers, by name.
+    pub servers: BTreeMap<String, Server>,
 }
 
-/// Running streams.
+/// The records of one server.
+#[derive(Clone, Debug, Default)]
+pub struct Server {
+    /// Its writes.
+    pub write: Timeline,
+    /// The creations that its watch reported.
+    pub watched: Vec<(String, u64)>,
+}
+
+impl Seen {
+    /// New connections, the kept connection, and writes.
+    pub(crate) fn streams(&self) -> [&Timeline; 3] {
+        [&self.new, &self.kept, &self.write]
+    }
+
+    /// Checks all records against the final list.
+    pub(crate) fn violations(&self, found: &BTreeMap<String, u64>) -> Vec<Violation> {
+        let mut all = history::check(&self.writes, found, &self.watched);
+        all.extend(history::stale_reads(&self.writes, found, &self.empty_reads));
+        for server in self.servers.values() {
+            history::watch(&self.writes, &server.watched, &mut all);
+        }
+        all
+    }
+}
+
+/// The clients of the streams.
+pub(crate) struct Clients {
+    pub(crate) new: Client,
+    pub(crate) kept: Client,
+    pub(crate) write: Client,
+    pub(crate) watch: Client,
+    pub(crate) servers: BTreeMap<String, Client>,
+    /// Whether a watch may list again when it is told that it is too old, as by an API server that has restarted.
+    pub(crate) relists: bool,
+}
+
+/// Running streams. Dropping this ends them.
 #[derive(Debug)]
 pub struct Probe {
     began: Instant,
     stop: watch::Sender<bool>,
     seen: Arc<Mutex<Seen>>,
-    requests: Vec<JoinHandle<()>>,
-    watch: JoinHandle<()>,
+    requests: JoinSet<()>,
+    _watches: JoinSet<()>,
     client: Client,
     path: String,
 }
@@ -62,27 +112,31 @@ impl Probe {
     ///
     /// # Errors
     /// If the namespace cannot be created or listed: the cluster was already unusable before the test.
-    pub async fn start(
-        kubeconfig: &Kubeconfig,
-        address: Option<SocketAddr>,
-        namespace: &str,
-    ) -> Result<Self, KubeError> {
-        Self::start_every(PERIOD, kubeconfig, address, namespace).await
-    }
-
-    /// Like [`Self::start`], with another time between two requests of a stream.
-    ///
-    /// # Errors
-    /// Like [`Self::start`].
     pub async fn start_every(
         period: Duration,
         kubeconfig: &Kubeconfig,
         address: Option<SocketAddr>,
         namespace: &str,
     ) -> Result<Self, KubeError> {
-        let client = Client::new(kubeconfig, address)?;
-        let object =
-            json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        let fresh = || Client::new(kubeconfig, address);
+        let clients = Clients {
+            new: fresh()?,
+            kept: fresh()?,
+            write: fresh()?,
+            watch: fresh()?,
+            servers: BTreeMap::new(),
+            relists: false,
+        };
+        Self::start_with(period, clients, namespace).await
+    }
+
+    pub(crate) async fn start_with(
+        period: Duration,
+        clients: Clients,
+        namespace: &str,
+    ) -> Result<Self, KubeError> {
+        let client = clients.new.clone();
+        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": {(LABEL.0): LABEL.1}}});
         client
             .create("/api/v1/namespaces", &object, REQUEST_MAX)
             .await?;
@@ -91,37 +145,51 @@ impl Probe {
         let (stop, stopped) = watch::channel(false);
         let seen = Arc::new(Mutex::new(Seen::default()));
         let began = Instant::now();
-        let stream = Stream {
+        let main = Stream {
             began,
             period,
             stopped,
             seen: seen.clone(),
+            path: path.clone(),
+            server: None,
         };
-        let fresh = || Client::new(kubeconfig, address);
-        let (new, kept, write) = (fresh()?, fresh()?, fresh()?);
-        let writes_to = path.clone();
-        let requests = vec![
-            tokio::spawn(stream.clone().on_schedule(move |stream, _| {
-                let client = new.clone();
-                async move { stream.new_connection(&client).await }
-            })),
-            tokio::spawn(stream.clone().on_schedule(move |stream, _| {
-                let client = kept.clone();
-                async move { stream.kept_connection(&client).await }
-            })),
-            tokio::spawn(stream.clone().on_schedule(move |stream, number| {
-                let (client, path) = (write.clone(), writes_to.clone());
-                async move { stream.write(&client, &path, number).await }
-            })),
-        ];
-        let watch =
-            tokio::spawn(stream.watch(fresh()?, path.clone(), Some(first.resource_version)));
+        let (mut requests, mut watches) = (JoinSet::new(), JoinSet::new());
+        requests.spawn(
+            main.clone()
+                .on_schedule(clients.new, Stream::new_connection),
+        );
+        requests.spawn(
+            main.clone()
+                .on_schedule(clients.kept, Stream::kept_connection),
+        );
+        requests.spawn(main.clone().on_schedule(clients.write, Stream::write));
+        watches.spawn(main.clone().watch(
+            clients.watch,
+            first.resource_version.clone(),
+            clients.relists,
+        ));
+        for (name, client) in clients.servers {
+            let own = Stream {
+                period: SERVER_PERIOD,
+                server: Some(name),
+                ..main.clone()
+            };
+            requests.spawn(own.clone().on_schedule(client.clone(), Stream::write));
+            requests.spawn(
+                Stream {
+                    period: SERVER_PERIOD / 2,
+                    ..own.clone()
+                }
+                .on_schedule(client.clone(), Stream::read),
+            );
+            watches.spawn(own.watch(client, first.resource_version.clone(), clients.relists));
+        }
         Ok(Self {
             began,
             stop,
             seen,
             requests,
-            watch,
+            _watches: watches,
             client,
             path,
         })
@@ -141,56 +209,40 @@ impl Probe {
             .count()
     }
 
-    /// Whether every stream has succeeded after that time, so that no stream is interrupted any more.
-    pub async fn all_succeeded_after(&self, after: Duration) -> bool {
-        let seen = self.seen.lock().await;
-        [&seen.new, &seen.kept, &seen.write].iter().all(|timeline| {
-            timeline
-                .0
-                .iter()
-                .rev()
-                .any(|sample| sample.error.is_none() && sample.sent > after)
-        })
+    /// The records so far. The streams wait while this is held.
+    pub(crate) async fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().await
     }
 
     /// Stops the writes, waits until the watch has reported them, stops everything, and reads the stored objects with a consistent list.
     ///
     /// # Errors
     /// If the final list cannot be read.
-    pub async fn finish(
-        self,
-    ) -> Result<(Seen, std::collections::BTreeMap<String, u64>), KubeError> {
+    pub async fn finish(mut self) -> Result<(Seen, BTreeMap<String, u64>), KubeError> {
         // The streams stop sending and wait for their open requests. Each request and its retry take at most [`REQUEST_MAX`]. The watch continues
         // until it has caught up with the list, for a limited time.
         self.stop.send_replace(true);
-        for stream in self.requests {
-            // A panic of a stream has already been printed. The records until then are checked anyway.
-            let _ = stream.await;
-        }
-        let list = self
-            .client
-            .list(&self.path, Duration::from_secs(30))
-            .await?;
-        let mut found = std::collections::BTreeMap::new();
-        for object in &list.items {
-            let name = object["metadata"]["name"].as_str().unwrap_or_default();
-            // The namespace also contains the ConfigMap with the cluster's CA, which the test did not write.
-            if name.starts_with(NAME_PREFIX) {
-                found.insert(name.to_owned(), revision_of(object).unwrap_or(0));
-            }
-        }
+        // A panic of a stream has already been printed. The records until then are checked anyway.
+        while self.requests.join_next().await.is_some() {}
+        // The idle connection may lead to a host that has restarted.
+        self.client.forget().await;
+        let (found, _) = stored(&self.client, &self.path).await?;
+        let newest = found.values().max().copied();
+        let is_behind = |seen: &Seen| {
+            let mut watches = seen
+                .servers
+                .values()
+                .map(|server| &server.watched)
+                .chain([&seen.watched]);
+            watches.any(|events| events.last().map(|(_, revision)| *revision) < newest)
+        };
         let caught_up = async {
-            loop {
-                let told = self.seen.lock().await.watched.len();
-                if told >= found.len() {
-                    break;
-                }
+            while is_behind(&*self.seen.lock().await) {
                 tokio::time::sleep(PERIOD).await;
             }
         };
-        // Events that the watch has not reported by then count as missing.
-        let _ = tokio::time::timeout(Duration::from_secs(10), caught_up).await;
-        self.watch.abort();
+        // Events that a watch has not reported by then count as missing.
+        let _ = tokio::time::timeout(Duration::from_secs(30), caught_up).await;
         let seen = self.seen.lock().await.clone();
         Ok((seen, found))
     }
@@ -212,184 +264,5 @@ impl Probe {
             )
             .await
             .map(drop)
-    }
-}
-
-/// Prefix of the names of written objects.
-const NAME_PREFIX: &str = "write-";
-
-fn revision_of(object: &serde_json::Value) -> Option<u64> {
-    object["metadata"]["resourceVersion"].as_str()?.parse().ok()
-}
-
-#[derive(Clone, Debug)]
-struct Stream {
-    began: Instant,
-    period: Duration,
-    stopped: watch::Receiver<bool>,
-    seen: Arc<Mutex<Seen>>,
-}
-
-impl Stream {
-    fn stopped(&self) -> bool {
-        *self.stopped.borrow()
-    }
-
-    /// Starts a request every period until the stream is stopped, then waits for the open ones. At most as many are open as start in twice
-    /// [`REQUEST_MAX`].
-    async fn on_schedule<F>(self, request: impl Fn(Self, u64) -> F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let mut on_their_way = JoinSet::new();
-        let mut next = Instant::now();
-        let mut number = 0_u64;
-        while !self.stopped() {
-            number += 1;
-            on_their_way.spawn(request(self.clone(), number));
-            while on_their_way.try_join_next().is_some() {}
-            // If the machine was too busy to keep the schedule, the stream does not catch up: that would add even more load.
-            next = (next + self.period).max(Instant::now());
-            tokio::time::sleep_until(next).await;
-        }
-        while on_their_way.join_next().await.is_some() {}
-    }
-
-    fn sample(&self, sent: Duration, error: Option<&KubeError>, retry: bool) -> Sample {
-        Sample {
-            sent,
-            ended: self.began.elapsed(),
-            error: error.map(ToString::to_string),
-            retry,
-        }
-    }
-
-    async fn new_connection(&self, client: &Client) {
-        for retry in [false, true] {
-            let sent = self.began.elapsed();
-            let answer = async {
-                let mut connection = client.open(REQUEST_MAX).await?;
-                let response = connection
-                    .raw(Request::get("/api/v1/namespaces/default"), REQUEST_MAX)
-                    .await?;
-                ok(response.status.as_u16())
-            };
-            let error = answer.await.err();
-            let sample = self.sample(sent, error.as_ref(), retry);
-            self.seen.lock().await.new.0.push(sample);
-            if error.is_none() {
-                break;
-            }
-        }
-    }
-
-    async fn kept_connection(&self, client: &Client) {
-        for retry in [false, true] {
-            let sent = self.began.elapsed();
-            let error = client
-                .get("/api/v1/namespaces/default", REQUEST_MAX)
-                .await
-                .err();
-            let sample = self.sample(sent, error.as_ref(), retry);
-            self.seen.lock().await.kept.0.push(sample);
-            if error.is_none() {
-                break;
-            }
-        }
-    }
-
-    async fn write(&self, client: &Client, path: &str, number: u64) {
-        let name = format!("{NAME_PREFIX}{number:06}");
-        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"n": number.to_string()}});
-        let first_sent = self.began.elapsed();
-        let mut outcome = Outcome::Unknown;
-        for retry in [false, true] {
-            let sent = self.began.elapsed();
-            let answer = client.create(path, &object, REQUEST_MAX).await;
-            let there_already = retry
-                && matches!(&answer, Err(error) if error.reason() == Some(&quorate_kube::Reason::AlreadyExists));
-            let error = if there_already {
-                None
-            } else {
-                answer.as_ref().err()
-            };
-            let sample = self.sample(sent, error, retry);
-            self.seen.lock().await.write.0.push(sample);
-            match &answer {
-                Ok(stored) => {
-                    outcome = revision_of(stored).map_or(Outcome::Unknown, |revision| {
-                        Outcome::Acknowledged { revision }
-                    });
-                    break;
-                }
-                Err(_) if there_already => {
-                    outcome = Outcome::FoundThere;
-                    break;
-                }
-                // A write is known to be missing only if both attempts were refused.
-                Err(error)
-                    if error.definitely_not_applied()
-                        && (!retry || outcome == Outcome::NotWritten) =>
-                {
-                    outcome = Outcome::NotWritten;
-                }
-                Err(_) => outcome = Outcome::Unknown,
-            }
-        }
-        let write = Write {
-            name,
-            sent: first_sent,
-            ended: self.began.elapsed(),
-            outcome,
-        };
-        self.seen.lock().await.writes.push(write);
-    }
-
-    /// Runs until it is aborted: it continues after the other streams have stopped, to report their last writes.
-    async fn watch(self, client: Client, path: String, resource_version: Option<String>) {
-        let mut from = resource_version;
-        loop {
-            match client.watch(&path, from.as_deref(), REQUEST_MAX).await {
-                Ok(mut watch) => {
-                    // An orderly end and a quiet period are not interruptions. Bookmarks arrive about once a minute.
-                    loop {
-                        match watch.next(Duration::from_secs(90)).await {
-                            Ok(Some(event)) => {
-                                if let Some(version) = event.resource_version() {
-                                    from = Some(version.to_owned());
-                                }
-                                let name = event.object["metadata"]["name"]
-                                    .as_str()
-                                    .unwrap_or_default()
-                                    .to_owned();
-                                if event.kind == WatchKind::Added
-                                    && name.starts_with(NAME_PREFIX)
-                                    && let Some(revision) = revision_of(&event.object)
-                                {
-                                    self.seen.lock().await.watched.push((name, revision));
-                                }
-                            }
-                            Ok(None) => break,
-                            Err(_) => {
-                                let now = self.began.elapsed();
-                                self.seen.lock().await.watch_cuts.push(now);
-                                break;
-                            }
-                        }
-                    }
-                }
-                Err(_) => tokio::time::sleep(PERIOD).await,
-            }
-        }
-    }
-}
-
-fn ok(status: u16) -> Result<(), KubeError> {
-    if (200..300).contains(&status) {
-        Ok(())
-    } else {
-        Err(KubeError::Request {
-            why: format!("the server answered {status}"),
-        })
     }
 }

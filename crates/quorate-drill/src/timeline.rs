@@ -64,6 +64,11 @@ impl Timeline {
         longest
     }
 
+    /// The success that ended last.
+    pub(crate) fn last_success(&self) -> Option<&Sample> {
+        self.0.iter().rfind(|sample| sample.error.is_none())
+    }
+
     /// Summarises a period.
     pub fn summary(&self, from: Duration, to: Duration) -> Summary {
         let (gap, began) = self.gap(from, to);

@@ -151,6 +151,19 @@ impl Client {
         self.alarm(request, within).await.map(|_| ())
     }
 
+    /// Raises an alarm, as a member does by itself.
+    ///
+    /// # Errors
+    /// See [`EtcdError`].
+    pub async fn alarm_raise(&self, alarm: Alarm, within: Duration) -> Result<(), EtcdError> {
+        let request = wire::AlarmRequest {
+            action: 1,
+            member_id: alarm.member.0,
+            alarm: alarm.kind.number(),
+        };
+        self.alarm(request, within).await.map(|_| ())
+    }
+
     async fn alarm(
         &self,
         request: wire::AlarmRequest,

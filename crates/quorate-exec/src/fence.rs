@@ -344,7 +344,7 @@ fn in_force(seen: &Observation, intent: &Intent, operator: &Operator) -> Vec<Ref
         let same_run = claim.operator == *operator;
         let same_person =
             (&claim.operator.user, &claim.operator.machine) == (&operator.user, &operator.machine);
-        let may_go_on = same_person || claim.intent.is_the_same_as(&own);
+        let may_go_on = same_person || claim.intent.yields_to(&own);
         if !same_run && (fencing.connected || !may_go_on) {
             found
                 .entry((claim.operator.to_string(), claim.intent.goal.to_string()))

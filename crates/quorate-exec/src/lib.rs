@@ -29,7 +29,7 @@ pub use image_supply::check_images;
 pub use journal::{Journal, JournalError, Recorder};
 pub use observe::{consider, etcd_devices, look_for, observe, observe_patiently};
 pub use run::run;
-pub use seam::{Environment, HostError, Hosts, Infra, InfraError, Look, Ticket};
+pub use seam::{DrillHosts, Environment, HostError, Hosts, Infra, InfraError, Look, Ticket};
 pub use settle::settle;
 pub use side_by_side::{HOSTS_AT_ONCE, side_by_side};
 pub use stop::{Stop, StopSignal};

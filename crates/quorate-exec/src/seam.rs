@@ -7,6 +7,7 @@ use quorate_plan::{
     SecretTransfer, Seen,
     admit::Recipient,
     certificates::{Question, Reply},
+    drill::{DrillCall, DrillReply},
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
     ports::Probe,
     wire::{ImageQuestion, Outcome, PortQuestion},
@@ -119,6 +120,22 @@ pub trait Hosts {
         request: Request,
         progress: &mut dyn FnMut(String),
     ) -> Result<Outcome, HostError>;
+}
+
+/// Hosts that can take part in a drill.
+#[allow(
+    async_fn_in_trait,
+    reason = "driven on one task; no adapter has to be Send"
+)]
+pub trait DrillHosts: Hosts {
+    /// Sends a request.
+    ///
+    /// # Errors
+    /// If the host refuses, fails or does not respond. In the last case a fault may be in effect.
+    async fn drill(&self, on: &NodeName, call: DrillCall) -> Result<DrillReply, HostError>;
+
+    /// Closes the connections to a host that has restarted.
+    async fn disconnect(&self, on: &NodeName);
 }
 
 /// The machines of the hosts, and the cloud's load balancer.

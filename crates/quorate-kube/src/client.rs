@@ -24,6 +24,7 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    is_patient: bool,
 }
 
 pub(crate) struct Inner {
@@ -153,6 +154,7 @@ impl Client {
         };
         let target = Target::new(config, address)?;
         Ok(Client {
+            is_patient: false,
             inner: Arc::new(Inner {
                 target,
                 authorization,
@@ -161,6 +163,22 @@ impl Client {
                 certificate: std::sync::OnceLock::new(),
             }),
         })
+    }
+
+    /// Keeps the connection after a call has timed out, as client-go does. It only ends when it breaks, or its pings are not answered.
+    #[must_use]
+    pub fn patient(self) -> Client {
+        Client {
+            is_patient: true,
+            ..self
+        }
+    }
+
+    fn reconnects_after(&self, error: &KubeError) -> bool {
+        matches!(
+            (error, self.is_patient),
+            (KubeError::Broken { .. }, _) | (KubeError::Deadline { .. }, false)
+        )
     }
 
     pub(crate) fn inner(&self) -> &Inner {
@@ -183,10 +201,10 @@ impl Client {
             Ok(answer)
         };
         let result = self.inner.limit(within, &progress, call).await;
-        if matches!(
-            result,
-            Err(KubeError::Deadline { .. } | KubeError::Broken { .. })
-        ) {
+        if result
+            .as_ref()
+            .is_err_and(|error| self.reconnects_after(error))
+        {
             self.inner.drop_shared();
         }
         result
@@ -233,10 +251,10 @@ impl Client {
         let progress = PhaseTracker::default();
         let call = self.inner.exchange_shared(&request, &progress);
         let result = self.inner.limit(within, &progress, call).await;
-        if matches!(
-            result,
-            Err(KubeError::Deadline { .. } | KubeError::Broken { .. })
-        ) {
+        if result
+            .as_ref()
+            .is_err_and(|error| self.reconnects_after(error))
+        {
             self.inner.drop_shared();
         }
         result

@@ -157,7 +157,7 @@ impl<'a> Fences<'a> {
         let own_run = (&in_force.operator.user, &in_force.operator.machine)
             == (&claim.operator.user, &claim.operator.machine);
         // Another operator may finish the same operation, but not start a different one meanwhile.
-        if there || !(own_run || in_force.intent.is_the_same_as(&claim.intent)) {
+        if there || !(own_run || in_force.intent.yields_to(&claim.intent)) {
             let node = mark.map(|mark| mark.node.clone()).or_else(|| self.name());
             return Err(Refusal::OperationInProgress {
                 holder: in_force.operator.to_string(),

@@ -18,6 +18,7 @@ mod command;
 mod containerd;
 mod containerd_api;
 mod containers;
+mod drill;
 mod durable;
 mod ensure;
 mod error;
@@ -75,6 +76,7 @@ pub use backup::{
     transfer::{receive_archive, send_archive},
     trial::try_restore,
 };
+pub use drill::revert_fault;
 pub use durable::FileError;
 pub use frame::FrameError;
 pub use off_host::{BackupContents, BackupError, read_backup, send_backup};

@@ -1,6 +1,6 @@
 //! Serves an operator's machine: first a greeting line, then frames. Start at [`serve`].
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use nix::sys::resource::{Resource, setrlimit};
 use quorate_plan::wire::{Answer, Call, GREETING, RelayedRequest};
@@ -17,6 +17,9 @@ use crate::{
     session::Session,
     shown,
 };
+
+/// By itself, sshd notices a lost connection only after two hours, and until then nobody could take or break the lock.
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(15);
 
 /// Why serving ended early.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +58,17 @@ where
 
     let (send, mut calls) = mpsc::channel(1);
     tokio::spawn(listen(input, session.clone(), send));
-    while let Some(frame) = calls.recv().await {
+    loop {
+        let frame = match tokio::time::timeout(KEEP_ALIVE_EVERY, calls.recv()).await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => break,
+            Err(_) => {
+                if session.holds_lock() {
+                    say(&mut output, &Answer::KeepAlive).await;
+                }
+                continue;
+            }
+        };
         match frame {
             Ok(bytes) => answer(&session, &bytes, &mut output).await,
             Err(err) => {

@@ -9,6 +9,8 @@ use std::{
 use quorate_base::timeouts::scaled;
 use quorate_plan::{
     Claim, Fence, HostState, NodeName, Refusal, Request, Seen, Spec, admit,
+    drill::{DrillCall, DrillReply, Injection},
+    kubeadm::Peer,
     observation::{Fencing, HostReport, Look},
     spec::EtcdDevice,
     state,
@@ -20,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     binary,
     command::Tools,
+    drill,
     durable::{self, FileError},
     ensure::{Progress, Work, act, write_hold},
     error::ActionError,
@@ -84,6 +87,13 @@ impl Session {
         *self.held.lock().expect("the mutex is not poisoned") = Holding::Over;
     }
 
+    pub(crate) fn holds_lock(&self) -> bool {
+        matches!(
+            *self.held.lock().expect("the mutex is not poisoned"),
+            Holding::SessionLock(_)
+        )
+    }
+
     /// Handles one call. `progress` gets a line from time to time.
     pub(crate) async fn answer(&self, call: Call, progress: &Progress) -> Answer {
         let result = match call {
@@ -105,6 +115,7 @@ impl Session {
             Call::Ports(question) => Ok(Answer::Ports(
                 Box::pin(crate::probes::answer(question)).await,
             )),
+            Call::Drill(call) => Box::pin(self.drill(call)).await.map(Answer::Drill),
             Call::Claim(claim) => self.claim(*claim),
             Call::Release(fence) => self.release(fence),
             Call::Recipient => Ok(Answer::Recipient(self.identity().recipient())),
@@ -157,6 +168,51 @@ impl Session {
         // keeps its identity.
         let _kept = self.identity.set(ticket.identity);
         self.answer(Call::Ensure(Box::new(request)), progress).await
+    }
+
+    async fn drill(&self, call: DrillCall) -> Result<DrillReply, ActionError> {
+        let paths = &self.paths;
+        Ok(match call {
+            DrillCall::Inject(injection) => {
+                DrillReply::Injected(Box::pin(self.inject(*injection)).await?)
+            }
+            // Also an operator who has lost the lock may end their own fault.
+            DrillCall::Revert(fence) => DrillReply::Reverted {
+                started: drill::revert(paths, Some(fence)).await?,
+            },
+            DrillCall::Leader => DrillReply::Leader(drill::leader(paths).await?),
+            DrillCall::Dns(server) => DrillReply::Dns(matches!(
+                facts::dns(paths, Some(server)).await.get(),
+                Ok(Some(_))
+            )),
+            DrillCall::Certificate => DrillReply::Certificate(drill::certificate(paths).await?),
+        })
+    }
+
+    /// Checks the fencing token, the host and the guard, as for an action. A host of an adopted cluster has no marker, and a fault changes no file.
+    async fn inject(&self, mut injection: Injection) -> Result<Duration, ActionError> {
+        let spec = self.in_force(injection.fence)?.1.intent.spec;
+        let look = Look {
+            cluster: spec.name.clone(),
+            endpoint: None,
+            dns: None,
+            etcd_device: None,
+            conversion: None,
+        };
+        let report = Box::pin(facts::report(
+            &self.paths,
+            &look,
+            &self.binary,
+            &self.session_cache,
+        ))
+        .await;
+        let node =
+            facts::mark(&self.paths)?.map_or_else(|| injection.node.name.clone(), |mark| mark.node);
+        check_host(Some(&injection.node), &node, &report)?;
+        let mut seen = std::mem::take(&mut injection.peer_observations);
+        seen.record(&node, Seen::now(report));
+        quorate_plan::drill::permit(injection.fault, &node, &spec, &seen)?;
+        drill::inject(&self.paths, &injection, &spec, seen.host(&node)?).await
     }
 
     fn identity(&self) -> &Identity {
@@ -297,7 +353,7 @@ impl Session {
             &self.session_cache,
         ))
         .await;
-        check_host(&request.ensure, &node, &report)?;
+        check_host(request.ensure.profile().host, &node, &report)?;
         let mut seen = request.peer_observations.clone();
         seen.record(&node, Seen::now(report.clone()));
         let receipt = request.receipt.clone();
@@ -356,8 +412,12 @@ fn etcd_device(ensure: &HostState, spec: &Spec, node: &NodeName) -> Option<EtcdD
 }
 
 /// Checks that a request for one host is not executed on another, whatever address the operator used.
-fn check_host(ensure: &HostState, node: &NodeName, report: &HostReport) -> Result<(), ActionError> {
-    let Some(meant) = ensure.profile().host else {
+fn check_host(
+    meant: Option<&Peer>,
+    node: &NodeName,
+    report: &HostReport,
+) -> Result<(), ActionError> {
+    let Some(meant) = meant else {
         return Ok(());
     };
     let addresses = &report.facts.machine.get()?.addresses;
@@ -416,7 +476,7 @@ mod tests {
                 },
             })
         };
-        let unknown = check_host(&serving(&own, [10, 0, 0, 1]), &own, &report);
+        let unknown = check_host(serving(&own.profile().host, [10, 0, 0, 1]), &own, &report);
         assert!(
             matches!(unknown, Err(ActionError::Refused(_))),
             "an address nobody saw"
@@ -456,12 +516,12 @@ mod tests {
             ..report
         };
         let right = serving(&own, [10, 0, 0, 1]);
-        check_host(&right, &own, &report).unwrap();
+        check_host(right.profile().host, &own, &report).unwrap();
         for wrong in [
             serving(&other, [10, 0, 0, 1]),
             serving(&own, [192, 0, 2, 1]),
         ] {
-            let err = check_host(&wrong, &own, &report).unwrap_err();
+            let err = check_host(wrong.profile().host, &own, &report).unwrap_err();
             assert!(err.to_string().contains("this is cp-1 at"), "{err}");
         }
     }

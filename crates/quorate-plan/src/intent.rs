@@ -76,6 +76,11 @@ impl Intent {
         }
     }
 
+    /// Whether any operator with the intent `other` may take the lock once this operation's operator is gone. A drill leaves nothing to finish.
+    pub fn yields_to(&self, other: &Self) -> bool {
+        self.goal == Goal::Drill || self.is_the_same_as(other)
+    }
+
     /// The parts that have to be equal if another operator finishes the operation.
     fn lasting(&self) -> impl PartialEq + Serialize + '_ {
         let Self {
@@ -151,6 +156,7 @@ impl Intent {
                 timers: spec.timers,
                 settings: Default::default(),
                 backups: spec.backups.clone(),
+                drill: Default::default(),
             },
             bundle: bundle.clone(),
             binary: binary.clone(),
@@ -281,6 +287,8 @@ pub enum Goal {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         keeps_certificates: bool,
     },
+    /// Faults are injected and reverted, see [`crate::drill`]. This goal only names the lock, and has no steps.
+    Drill,
     /// All control-plane nodes take backups.
     ScheduleBackups {
         /// `None`: they stop.
@@ -407,6 +415,7 @@ impl fmt::Display for Goal {
             } => write!(f, "replace {node} --with {with}"),
             Self::Replace { node, .. } => write!(f, "replace {node}"),
             Self::Remove { node } => write!(f, "remove {node}"),
+            Self::Drill => f.write_str("drill"),
             Self::Repair => f.write_str("repair"),
             Self::Convert { pause_after: None } => f.write_str("convert"),
             Self::Convert {

@@ -22,6 +22,7 @@ pub mod change;
 pub mod claim;
 pub mod diagnostic;
 mod digest;
+pub mod drill;
 pub mod dry_run;
 pub mod encryption;
 pub mod event;

@@ -1,6 +1,6 @@
 //! What keeps a node from working now or after its next boot, and how it gets that back. Start at [`faults`].
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use crate::{
     Missing, NodeName, Observation, Quorum, Spec,
@@ -86,6 +86,15 @@ pub(crate) fn faults(facts: &HostFacts) -> Result<Vec<Fault<'_>>, Missing> {
     Ok(files
         .chain(disabled_units(facts)?.into_iter().map(Fault::Disabled))
         .collect())
+}
+
+/// Why the node would not come back after a reboot, as sentences.
+pub(crate) fn obstacles(facts: &HostFacts) -> Result<BTreeSet<String>, Missing> {
+    let mut all: BTreeSet<String> = faults(facts)?.iter().map(ToString::to_string).collect();
+    if has_expired_kubelet(facts) {
+        all.insert("the kubelet's certificate has expired".to_owned());
+    }
+    Ok(all)
 }
 
 /// The units that the host needs and does not start at boot.

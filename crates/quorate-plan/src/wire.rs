@@ -13,6 +13,7 @@ use crate::{
     backup::BackupSummary,
     certificates::{Question, Reply},
     claim::{Claim, Fence},
+    drill::{DrillCall, DrillReply},
     observation::{Fencing, HostReport, Look},
     ports::Probe,
     refusal::Refusal,
@@ -108,6 +109,8 @@ pub enum Call {
     Images(Box<ImageQuestion>),
     /// Test ports. Ends with [`Answer::Ports`].
     Ports(PortQuestion),
+    /// Take part in a drill. Ends with [`Answer::Drill`], [`Answer::Refused`] or [`Answer::Failed`].
+    Drill(DrillCall),
     /// Take the lock with a new fencing token. Ends with [`Answer::Claimed`] or [`Answer::Refused`].
     Claim(Box<Claim>),
     /// Release the lock, because the operation has ended. Its token stays the highest one. Ends with [`Answer::Claimed`].
@@ -145,6 +148,8 @@ pub enum Call {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Answer {
+    /// To no call. An idle session with the lock sends it, so that TCP notices an operator who was cut off.
+    KeepAlive,
     /// To [`Call::Report`].
     Report(Box<HostReport>),
     /// To [`Call::Logs`]: the text by component.
@@ -153,6 +158,8 @@ pub enum Answer {
     Images(BTreeMap<String, String>),
     /// To [`Call::Ports`]: the probes that failed.
     Ports(Vec<Probe>),
+    /// To [`Call::Drill`].
+    Drill(DrillReply),
     /// To [`Call::Claim`] and [`Call::Release`]: the current state of the fencing token and the lock.
     Claimed(Box<Fencing>),
     /// To [`Call::Recipient`] and [`Call::Ticket`].

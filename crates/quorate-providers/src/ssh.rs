@@ -12,6 +12,7 @@ mod certificates;
 mod channel;
 pub mod command;
 mod config;
+mod drill;
 pub mod failure;
 mod fetch;
 mod host_keys;
@@ -274,7 +275,11 @@ impl SshHosts {
         on_answer: &mut dyn FnMut(Answer) -> Handled<T>,
     ) -> Result<T, SshFailure> {
         loop {
-            match on_answer(channel.answer().await?) {
+            let answer = channel.answer().await?;
+            if matches!(answer, Answer::KeepAlive) {
+                continue;
+            }
+            match on_answer(answer) {
                 Handled::More => {}
                 Handled::End(end) => {
                     *slot = Some(channel);

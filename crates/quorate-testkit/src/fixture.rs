@@ -203,6 +203,7 @@ impl Cluster {
                 Provider::Ssh
             },
             bundle: None,
+            drill: Default::default(),
             installs_nothing: false,
             timers: Default::default(),
             settings: Default::default(),

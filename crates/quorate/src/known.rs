@@ -140,6 +140,7 @@ impl Known {
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
             | Goal::Defragment { .. }
+            | Goal::Drill
             | Goal::Tune { .. }
             | Goal::Maintain { .. }
             | Goal::Upgrade { .. }
@@ -232,6 +233,7 @@ impl Known {
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
                 | Goal::Defragment { .. }
+                | Goal::Drill
                 | Goal::Tune { .. }
                 | Goal::Maintain { .. }
                 | Goal::Upgrade { .. }

@@ -135,7 +135,7 @@ async fn command(
         Command::Bundle(command) => commands::bundle::run(command, console).await,
         Command::Local(command) => commands::local::run(command, console).await,
         Command::Lb(command) => commands::lb::run(command, console).await,
-        Command::Drill(command) => commands::drill::run(command, console).await,
+        Command::Drill(command) => Box::pin(commands::drill::run(command, console)).await,
         Command::Node(command) => commands::node::run(command, console).await,
         Command::Lint(command) => commands::lint::run(command, console, reach).await,
         Command::Infra(command) => commands::infra::run(command, console, reach).await,

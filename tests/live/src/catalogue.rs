@@ -3,8 +3,8 @@
 use serde::Serialize;
 
 use crate::{
-    ansible, backup, bench, convert, create, harness::stage::Stage, health, lifecycle, maintenance,
-    membership, release, systems, upgrade,
+    ansible, backup, bench, convert, create, drill, harness::stage::Stage, health, lifecycle,
+    maintenance, membership, release, systems, upgrade,
 };
 
 /// The Kubernetes version of the manual.
@@ -76,6 +76,7 @@ pub fn chains() -> impl Iterator<Item = &'static Chain> {
         membership::CHAINS,
         maintenance::CHAINS,
         health::CHAINS,
+        drill::CHAINS,
         upgrade::CHAINS,
         backup::CHAINS,
         systems::CHAINS,

@@ -8,6 +8,7 @@ mod bench;
 mod catalogue;
 mod convert;
 mod create;
+mod drill;
 mod harness;
 mod health;
 mod lifecycle;

@@ -120,7 +120,11 @@ pub(super) async fn stop(work: &Work<'_>) -> Result<(), ActionError> {
         return Ok(());
     };
     let flag = |name| clients::flag_of(manifests, API_SERVER, name);
-    let time = |name| flag(name).and_then(go_duration).unwrap_or_default();
+    let time = |name| {
+        flag(name)
+            .and_then(quorate_base::duration::parse)
+            .unwrap_or_default()
+    };
     let binds_one_address = flag("bind-address")
         .and_then(|text| text.parse().ok())
         .is_some_and(|bound: IpAddr| !bound.is_unspecified());
@@ -246,26 +250,6 @@ fn expiring(packets: &str, rules: &[&str], now_s: u64) -> String {
     commands.join("; ")
 }
 
-/// Parses a duration in Go's notation, as `1m30s`, down to milliseconds.
-fn go_duration(text: &str) -> Option<Duration> {
-    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let (mut rest, mut seconds) = (text, 0.0);
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|letter| !is_number(letter))?);
-        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
-        let unit_s = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 0.001,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * unit_s;
-        rest = after;
-    }
-    Duration::try_from_secs_f64(seconds).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -297,15 +281,5 @@ mod tests {
         );
         assert_eq!(text.matches("add rule").count(), 1, "{text}");
         assert!(text.ends_with(&wanted), "{text}");
-    }
-
-    #[test]
-    fn durations_of_go() {
-        for (text, ms) in [("70s", 70_000), ("1m30s", 90_000), ("1.5s", 1_500)] {
-            assert_eq!(go_duration(text), Some(Duration::from_millis(ms)), "{text}");
-        }
-        for text in ["5", "s", "-1s", "1d", "1.2.3s"] {
-            assert_eq!(go_duration(text), None, "{text}");
-        }
     }
 }

@@ -112,7 +112,7 @@ async fn answer(paths: &Paths, endpoint: &EndpointName, address: IpAddr) -> Endp
 
 /// Asks the cluster's DNS for [`NAME`]. Only a node of the cluster can reach it, and only over a pod network. On other hosts the query would only
 /// time out.
-pub(super) async fn dns(paths: &Paths, server: Option<IpAddr>) -> Seen<Option<BTreeSet<IpAddr>>> {
+pub(crate) async fn dns(paths: &Paths, server: Option<IpAddr>) -> Seen<Option<BTreeSet<IpAddr>>> {
     let Some(server) = server.filter(|_| paths.kubernetes("kubelet.conf").exists()) else {
         return Seen::now(None);
     };

@@ -73,7 +73,7 @@ pub(crate) use conversion::{
     CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
 };
 pub(crate) use conversion_api::unsigned;
-pub(crate) use endpoint::has_pod_network;
+pub(crate) use endpoint::{dns, has_pod_network};
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
 pub(crate) use etcd_data::{ETCD_DATA, has_wal, member_mark};

@@ -73,6 +73,9 @@ macro_rules! problems {
 }
 
 problems! {
+    DrillFault = "drill-fault", may_pass, "a drill has injected a fault that is not reverted yet",
+        manual "wait for the host to revert it, or run `systemctl start quorate-drill-revert` on NODE",
+        [OUTAGE, &[Alarm, BalancerStopped, SharingDiffers, KubeletFails, WorkloadUnready]];
     VotersDown = "voters-down", may_pass, "etcd has no quorum, and control-plane nodes do not respond",
         manual "start the control-plane nodes that are off; run `quorate recover` only if their data is lost for good",
         [OUTAGE, &[HostDown, NoQuorum]];

@@ -53,6 +53,13 @@ impl Judge<'_> {
                     continue;
                 }
             };
+            if facts.maintenance.get().is_ok_and(|state| state.has_fault) {
+                self.problem(
+                    ProblemKind::DrillFault,
+                    node,
+                    "a fault of a drill is not reverted yet",
+                );
+            }
             self.unknown.extend(unreadable(node, facts));
             match sandbox_image::is_lost(self.intent, facts) {
                 Ok(true) => self.problem(ProblemKind::SandboxImageLost, node, "the sandbox image `pause` is missing or not pinned, and no pod starts without it"),

@@ -247,7 +247,8 @@ such announcements, because they assign addresses to machines themselves. Hosts 
 the default there, or an existing load balancer with `balancer: { kind: external }`.";
     BadTimer = "Q0414", "timer out of range", "\
 `etcd.timers.heartbeatMs` is 10 to 1000. `electionMs` is 200 to 10000, and etcd does not start unless it is at least five heartbeats.
-`controlPlane.leaderLeaseSeconds` is 5 to 300. With shorter timers, an ordinary pause of a process would count as its failure.";
+`controlPlane.leaderLeaseSeconds` is 5 to 300. With shorter timers, an ordinary pause of a process would count as its failure.
+The objectives in `drill` are 100ms to 4m, and `drill.healthy` up to 30m.";
     BadBackupSchedule = "Q0415", "invalid backup schedule", "\
 `backups.everyHours` divides a day, and `keep` is 1 to 200. `recipients` are public keys, as `age-keygen -y` prints them. `s3` has the form
 `s3://BUCKET/PREFIX?region=REGION&endpoint=URL`, in which only the bucket is required. It never contains credentials.";

@@ -40,6 +40,7 @@ impl Intent {
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
             | Goal::Defragment { .. }
+            | Goal::Drill
             | Goal::Tune { .. }
             | Goal::Maintain { .. }
             | Goal::Upgrade { .. }

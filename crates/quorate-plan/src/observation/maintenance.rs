@@ -18,6 +18,9 @@ pub struct Maintenance {
     /// That upgrade has renewed the certificates here.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrade_has_renewed: bool,
+    /// A fault of a drill is not reverted yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_fault: bool,
     /// Components have new timers or settings, and have not been healthy since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_pods: bool,

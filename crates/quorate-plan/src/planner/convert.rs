@@ -132,6 +132,7 @@ impl<'a> Foreign<'a> {
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
                 | Goal::Defragment { .. }
+                | Goal::Drill
                 | Goal::Tune { .. }
                 | Goal::Maintain { .. }
                 | Goal::Upgrade { .. }

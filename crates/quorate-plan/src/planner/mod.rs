@@ -84,6 +84,7 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
             defragment::plan(intent, seen, id, last.as_ref(), *compact)
         }
         Goal::Tune { flags } => tune::plan(intent, seen, flags),
+        Goal::Drill => Draft::default().finish(),
         Goal::Repair => repair::plan(intent, seen),
         Goal::Convert { pause_after } => convert::plan(intent, seen, *pause_after),
         Goal::Unconvert => unconvert::plan(intent, seen),

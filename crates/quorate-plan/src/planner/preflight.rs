@@ -309,6 +309,7 @@ fn made_here(intent: &Intent, seen: &Observation) -> bool {
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Drill
         | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }

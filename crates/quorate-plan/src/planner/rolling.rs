@@ -1,6 +1,6 @@
 //! Takes nodes out of service and back: their pods and clients move away first, and return when they are healthy again. Start at [`Roll::add`].
 
-use std::{collections::BTreeSet, num::NonZeroUsize};
+use std::num::NonZeroUsize;
 
 use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode};
 use crate::{
@@ -153,13 +153,7 @@ impl Roll<'_> {
         if state.restarts_pods || state.upgrade.as_ref().is_some_and(UpgradeRecord::has_begun) {
             return Ok(());
         }
-        let mut faults: BTreeSet<String> = next_boot::faults(facts)?
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        if next_boot::has_expired_kubelet(facts) {
-            faults.insert("the kubelet's certificate has expired".to_owned());
-        }
+        let faults = next_boot::obstacles(facts)?;
         if faults.is_empty() || !next_boot::has_joined(&intent.spec, seen, node) {
             return Ok(());
         }

@@ -81,6 +81,7 @@ pub(super) fn check(
         .backups
         .and_then(|key| key.0)
         .map(|keys| super::backups::check(findings, keys));
+    let drill = super::drill::check(findings, file.drill.unwrap_or_default());
     let bring_up = bootstrap(findings, control_plane.bootstrap, control_plane.bring_up);
     let control_plane_nodes = ways.group(
         findings,
@@ -177,6 +178,7 @@ pub(super) fn check(
         timers,
         settings,
         backups,
+        drill,
         installs_nothing: file.components.as_ref().is_some_and(|components| {
             matches!(&components.source, Some(source) if source.value == raw::Source::Hosts)
         }),

@@ -6,6 +6,7 @@ mod backups;
 mod check;
 mod components;
 mod device;
+mod drill;
 mod elsewhere;
 mod endpoint;
 mod file;
@@ -38,6 +39,7 @@ use crate::{
 };
 
 pub use device::EtcdDevice;
+pub use drill::{DrillSpec, Objective};
 pub use inventory::{Inventory, Listed};
 pub use packages::{Official, Packages, Proxy};
 pub use parse::{mentions_backups, parse, parse_with};
@@ -87,6 +89,9 @@ pub struct Spec {
     /// The backup schedule. `None`: the nodes keep the one that they have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupSchedule>,
+    /// The objectives of drills.
+    #[serde(default, skip_serializing_if = "DrillSpec::is_empty")]
+    pub drill: DrillSpec,
 }
 
 /// What is behind the endpoint.

@@ -167,6 +167,26 @@ groups! {
         /// Scheduled backups. Without this key, `quorate apply` gives a new cluster the default schedule, and an existing cluster keeps what it has.
         /// `true` sets the default schedule. `false` sets none, not even in a new cluster, and does not remove one.
         backups = "backups": optional BackupsKey,
+        /// What `quorate drill` expects of the cluster.
+        drill = "drill": optional Drill,
+    }
+
+    /// The [objectives](../guide/drills.md#objectives) of drills, as times such as `500ms`, `3s` or `1m30s`.
+    Drill "drill" {
+        /// The longest time without a response on new connections to the endpoint. Default: 10s, and 5s for `power-loss` and `freeze`.
+        new_connection_gap = "newConnectionGap": optional At<String>,
+        /// The same for a connection that was open before the fault, with the same default.
+        open_connection_gap = "openConnectionGap": optional At<String>,
+        /// The longest time without an acknowledged write, with the same default.
+        write_gap = "writeGap": optional At<String>,
+        /// The longest time without an answer of cluster DNS. Default: 10s.
+        dns_gap = "dnsGap": optional At<String>,
+        /// From the fault until a new pod runs on another node. Default: 1m.
+        new_pod = "newPod": optional At<String>,
+        /// From the end of the fault until the cluster is healthy. Default: 5m.
+        healthy = "healthy": optional At<String>,
+        /// The image of that pod. It has to keep running as the user 65535. Default: the nodes' `pause`.
+        image = "image": optional At<String>,
     }
 
     /// The control-plane nodes take verified, encrypted backups and keep them. `quorate apply` applies a change.

@@ -33,6 +33,8 @@ use super::{
 /// How long a host may work on a database without a message. SSH notices a lost connection much earlier.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(7200);
 
+const SENDING: &str = "sending the backup";
+
 /// The backup of a restore on this machine.
 #[derive(Clone)]
 pub struct RestoreSource {
@@ -89,16 +91,43 @@ impl SshHosts {
         node: &NodeName,
         progress: &mut dyn FnMut(String),
     ) -> Result<(), SshFailure> {
-        const DOING: &str = "sending the backup";
         let source = self.restore.get().ok_or_else(|| SshFailure::Here {
             detail: "this command has no backup: run `quorate restore`".into(),
         })?;
+        let process = self
+            .upload(node, "receive-archive", source, progress)
+            .await?;
+        last_line(process, SENDING).await.map(drop)
+    }
+
+    /// Lets a control-plane node restore a backup into a temporary etcd. Returns its sentence about the backup's Secrets.
+    ///
+    /// # Errors
+    /// If the transfer or the restore fails.
+    pub async fn try_restore(
+        &self,
+        node: &NodeName,
+        source: &RestoreSource,
+        progress: &mut dyn FnMut(String),
+    ) -> Result<String, SshFailure> {
+        let process = self.upload(node, "try-restore", source, progress).await?;
+        last_line(process, "restoring the backup").await
+    }
+
+    /// Starts a command on a host, with the decrypted archive as its input.
+    async fn upload(
+        &self,
+        node: &NodeName,
+        command: &str,
+        source: &RestoreSource,
+        progress: &mut dyn FnMut(String),
+    ) -> Result<Process, SshFailure> {
         let unreadable = |error| SshFailure::Here {
             detail: format!("cannot read the backup: {error}"),
         };
         let mut archive = (source.open)().map_err(unreadable)?;
         let mut process = self
-            .start(node, &format!("receive-archive {}", source.snapshot_bytes))
+            .start(node, &format!("{command} {}", source.snapshot_bytes))
             .await?;
         let mut stdin = process.stdin.take().expect("it was just started");
         let (mut block, mut sent_bytes, mut reported) = (vec![0; 64 << 10], 0, Instant::now());
@@ -111,13 +140,11 @@ impl SshHosts {
             sent_bytes += read;
             if reported.elapsed() >= PROGRESS_EVERY {
                 reported = Instant::now();
-                progress(format!("{DOING}: {} MB", sent_bytes / 1_000_000));
+                progress(format!("{SENDING}: {} MB", sent_bytes / 1_000_000));
             }
         }
         drop(stdin);
-        // The host syncs the files before it closes its output. The step's time limit applies.
-        while let Ok(Some(_)) = process.line().await {}
-        process.success(DOING).await
+        Ok(process)
     }
 
     async fn start(&self, node: &NodeName, arguments: &str) -> Result<Process, SshFailure> {
@@ -160,4 +187,13 @@ async fn summary(
             }
         }
     }
+}
+
+/// Waits until a command has succeeded. A host syncs its files before it closes its output.
+async fn last_line(mut process: Process, doing: &'static str) -> Result<String, SshFailure> {
+    let mut last = String::new();
+    while let Ok(Some(line)) = process.line().await {
+        last = escape::line(&line);
+    }
+    process.success(doing).await.map(|()| last)
 }

@@ -343,6 +343,7 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Defragment { .. }
+        | Goal::Drill
         | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::ScheduleBackups { .. }
@@ -406,6 +407,7 @@ fn is_tidy(
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Drill
         | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }

@@ -121,7 +121,7 @@ pub(super) fn say_where_the_way_back_ends(goal: &Goal, console: &mut Console) {
         | Goal::RetireOldAddress { .. }
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
-        | Goal::Reboot { .. } | Goal::Defragment { .. } | Goal::Tune { .. } | Goal::Maintain { .. } | Goal::Upgrade { .. } | Goal::ScheduleBackups { .. } | Goal::Restore { .. }
+        | Goal::Reboot { .. } | Goal::Defragment { .. } | Goal::Drill | Goal::Tune { .. } | Goal::Maintain { .. } | Goal::Upgrade { .. } | Goal::ScheduleBackups { .. } | Goal::Restore { .. }
         | Goal::Converge
         | Goal::Replace { .. }
         | Goal::Remove { .. }

@@ -1,180 +1,372 @@
-//! `quorate drill`: causes a real failure under load, and measures and assesses its effect.
+//! `quorate drill`: causes real failures under load, and measures and assesses their effect.
 
-use std::{fs, path::PathBuf, time::Duration};
+mod backup;
+mod output;
 
-use clap::{Args, Subcommand, ValueEnum};
-use quorate_drill::{Drill, DrillError, Fault, Report, Target};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::{
+    Args, Subcommand, ValueEnum,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
+use quorate_base::duration;
+use quorate_drill::{Access, Drill, DrillError, Runner, preflight, report::Report};
+use quorate_exec::observe;
 use quorate_kube::Kubeconfig;
-use quorate_plan::{ClusterName, NodeName, spec::Provider};
+use quorate_plan::{
+    ClusterName, Goal, Intent, Refusal, Spec,
+    drill::{Fault, Target},
+};
 
-use super::{kubeconfig, local};
+use super::{
+    backup::{DirectoryArgument, open::IdentityArgument},
+    kubeconfig, local,
+};
 use crate::{
-    args::{FileArgument, Output, OutputArgument},
+    args::{FileArgument, OutputArgument},
     cluster::ClusterFile,
     console::{Console, Style},
     exit::Exit,
     failure::Failure,
     reach::{self, Reach as _, Ssh},
+    show::{self, problems::shell_word},
     state::Directories,
 };
+
+/// Limits the load, and ends a fault before Kubernetes evicts the pods of its node.
+const PHASE_MAX: Duration = Duration::from_secs(240);
 
 /// Run a failure test: cause a real failure under load, measure it, and report the result.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "\
 Examples:
-  quorate drill run power-loss                        the host of etcd's leader stops abruptly
-  quorate drill run freeze --target follower
-  quorate drill run power-loss --report drill.json")]
+  quorate drill list
+  quorate drill run kill-etcd                         on the node of etcd's leader
+  quorate drill run isolate --target follower --cluster prod
+  quorate drill run --suite standard --report drill.html --report drill.xml
+  quorate drill run power-loss --report drill.json    only on local hosts")]
 pub enum Command {
-    /// Stop one control-plane node under load, restore it, and report the impact.
-    Run(RunArguments),
+    /// List the faults, with their expected outcomes.
+    List(OutputArgument),
+    /// Inject a fault under load, revert it, and compare its impact with the objectives.
+    ///
+    /// Needs a healthy cluster. Except on local hosts, it also needs a backup of the last 25 hours, and asks for the cluster's name after it has shown
+    /// its plan. A host reverts its fault by itself if this command is killed or cut off. Exit code 6: an objective was missed.
+    Run(Box<RunArguments>),
 }
 
 /// What is done, and to whom.
 #[derive(Debug, Args)]
 pub struct RunArguments {
-    /// The failure.
-    #[arg(value_enum)]
-    fault: FaultChoice,
-    /// The node that fails: `leader` (of etcd), `follower`, or a control-plane node by name.
-    #[arg(long, value_name = "WHO", default_value = "leader")]
-    target: String,
-    /// Seconds of load before the failure.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
-    before: u64,
-    /// Minimum seconds that the host stays down.
-    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
-    away: u64,
-    /// Test this cluster although its hosts are not marked as disposable.
+    /// The fault, from `quorate drill list`.
+    #[arg(value_parser = fault(), required_unless_present = "suite")]
+    fault: Option<Fault>,
+    /// Run several faults, one after the other, until the first failure.
+    #[arg(long, value_enum, value_name = "NAME", conflicts_with_all = ["fault", "target", "away"])]
+    suite: Option<Suite>,
+    /// The host: a name, `leader` or `follower` (of etcd), `controller-manager` or `scheduler` (the leading one), `holder` (of the endpoint's address),
+    /// `load-balancer`, or `dns`. Default: see `quorate drill list`.
+    #[arg(long, value_name = "WHO")]
+    target: Option<String>,
+    /// Seconds of load before the fault.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
+    before: Duration,
+    /// Minimum seconds that the fault lasts, unless an objective is missed. Default: see `quorate drill list`.
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    away: Option<Duration>,
+    /// The cluster's name, instead of typing it.
     #[arg(long, value_name = "NAME")]
     cluster: Option<ClusterName>,
-    /// Also write the report as JSON.
+    /// Also write the report: a page for FILE.html, JUnit XML for FILE.xml, and otherwise JSON. May be repeated.
     #[arg(long, value_name = "FILE")]
-    report: Option<PathBuf>,
+    report: Vec<PathBuf>,
+    /// Where this machine reaches the endpoint, if not by its name.
+    #[arg(long, value_name = "IP[:PORT]", value_parser = address)]
+    endpoint_address: Option<SocketAddr>,
+    #[command(flatten)]
+    identity: IdentityArgument,
+    #[command(flatten)]
+    directory: DirectoryArgument,
     #[command(flatten)]
     file: FileArgument,
     #[command(flatten)]
     output: OutputArgument,
 }
 
-/// A failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum FaultChoice {
-    /// All processes and the network stop immediately; this machine's disk cache is kept.
-    PowerLoss,
-    /// All processes pause; the kernel keeps acknowledging packets.
-    Freeze,
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Suite {
+    /// A test restore of the newest backup, and all faults that need neither a reboot nor local hosts.
+    Standard,
+}
+
+fn fault() -> impl TypedValueParser<Value = Fault> {
+    let all = || Fault::ALL.iter().copied();
+    PossibleValuesParser::new(all().map(Fault::name)).map(move |name| {
+        all()
+            .find(|fault| fault.name() == name)
+            .expect("it is a possible value")
+    })
+}
+
+fn seconds(text: &str) -> Result<Duration, &'static str> {
+    let time = text
+        .parse()
+        .ok()
+        .map(Duration::from_secs)
+        .or_else(|| duration::parse(text));
+    time.filter(|time| time.as_secs() <= 86_400)
+        .ok_or("expected a time like 30, 30s or 2m, at most a day")
+}
+
+/// Port 0 means that of the endpoint.
+fn address(text: &str) -> Result<SocketAddr, &'static str> {
+    text.parse()
+        .or_else(|_| text.parse::<IpAddr>().map(|address| (address, 0).into()))
+        .map_err(|_| "expected an address like 10.0.0.9 or 127.0.0.1:8443")
 }
 
 /// Runs the command.
 ///
 /// # Errors
-/// If the drill could not run, or a rule was violated.
+/// If a drill could not run, or a rule was violated.
 pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure> {
-    let Command::Run(arguments) = command;
+    match command {
+        Command::List(argument) => output::list(argument.output, console),
+        Command::Run(arguments) => drill(arguments, console).await,
+    }
+}
+
+async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Failure> {
     let cluster = ClusterFile::read(&arguments.file.file, Directories::of_process()?, console)?;
-    let named = named(arguments, &cluster)?;
-    match cluster.spec.provider {
-        Provider::Local { .. } => {}
-        Provider::Ssh | Provider::Terraform { .. } => {
-            return Err(Failure::new(
-                Exit::Refused,
-                "Quorate cannot power off hosts that it did not create",
-            )
-            .hint("failure tests need local hosts: `provider: { kind: local }`"));
-        }
-    }
-    let faults = reach::local()?
-        .open(&local::name_of(&cluster)?)
-        .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-    let intent = cluster.intent_for_looking()?;
+    let (spec, drills) = (&cluster.spec, drills(arguments, &cluster.spec)?);
+    arguments
+        .report
+        .iter()
+        .try_for_each(|path| output::can_write(path))?;
+    let local = match spec.local() {
+        true => Some(
+            reach::local()?
+                .open(&local::name_of(&cluster)?)
+                .map_err(|error| Failure::from_error(Exit::Usage, &error))?,
+        ),
+        false => None,
+    };
+    let file = format!("-f {}", shell_word(&arguments.file.file.to_string_lossy()));
+    let intent = Intent {
+        goal: Goal::Drill,
+        ..cluster.intent_for_looking()?
+    };
     let world = Ssh.world(&cluster, &intent).await?;
-    let text = kubeconfig::fetch(&cluster).await?;
-    let folder = cluster.path.parent().unwrap_or(&cluster.path);
-    let kubeconfig = Kubeconfig::parse(&text, folder)
-        .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
-    let drill = Drill {
-        fault: match arguments.fault {
-            FaultChoice::PowerLoss => Fault::PowerLoss,
-            FaultChoice::Freeze => Fault::Freeze,
-        },
-        target: target(&arguments.target)?,
-        before: Duration::from_secs(arguments.before),
-        away: Duration::from_secs(arguments.away),
-        named,
-        namespace: format!("quorate-drill-{}", std::process::id()),
+    let seen = observe(&world, &intent).await;
+    cluster.hint_at_trust(&seen, console);
+    preflight::ready(&intent, &seen).map_err(|error| failed(&error, &file, console))?;
+    let is_disposable = preflight::is_disposable(spec, &seen);
+    let newest = backup::Newest::find(arguments.directory.store(&cluster), spec, &seen)?;
+    if !is_disposable {
+        backup::require_recent(newest.as_ref(), &file)?;
+    }
+
+    let (access, paint, voice) = (
+        access(arguments, &cluster).await?,
+        console.paint_err(),
+        console.voice(),
+    );
+    let named = access
+        .address
+        .filter(|_| arguments.endpoint_address.is_some());
+    let runner = Runner {
+        intent: &intent,
+        world: &world,
+        local,
+        access,
+        options: named.map_or_else(
+            || file.clone(),
+            |address| format!("--endpoint-address {address} {file}"),
+        ),
+        interrupted: console.interrupts()?.presses(),
+        tell: &|line| voice.say(format!("{} {line}", paint.paint(Style::Dim, "drill:"))),
     };
-    let paint = console.paint_err();
-    let voice = console.voice();
-    let mut tell =
-        |line: String| voice.say(format!("{} {line}", paint.paint(Style::Dim, "drill:")));
-    let report = quorate_drill::run(
-        &drill,
-        &intent,
-        &world,
-        &faults,
-        &kubeconfig,
-        None,
-        &mut tell,
-    )
-    .await
-    .map_err(failed)?;
-    write(arguments, &report, console)
-}
-
-/// Whether the operator has named the cluster. A wrong name is an error.
-fn named(arguments: &RunArguments, cluster: &ClusterFile) -> Result<bool, Failure> {
-    match &arguments.cluster {
-        None => Ok(false),
-        Some(name) if *name == cluster.spec.name => Ok(true),
-        Some(name) => Err(Failure::usage(format!(
-            "the cluster file describes `{}`, not `{name}`",
-            cluster.spec.name
-        ))),
+    let victims = runner.plan(&drills, &seen).await.map_err(|error| match error {
+        DrillError::Api { .. } => Failure::from_error(Exit::Unknown, &error).hint("the load runs on this machine: use one that reaches the endpoint, or name a tunnel with --endpoint-address"),
+        _ => failed(&error, &file, console),
+    })?;
+    console.ask(output::plan(
+        spec,
+        &drills,
+        &victims,
+        newest.as_ref().map(|newest| &newest.summary),
+    ));
+    if !is_disposable && arguments.cluster.is_none() {
+        confirm(spec, console)?;
     }
-}
 
-fn target(who: &str) -> Result<Target, Failure> {
-    match who {
-        "leader" => Ok(Target::Leader),
-        "follower" => Ok(Target::Follower),
-        name => match name.parse::<NodeName>() {
-            Ok(node) => Ok(Target::Node(node)),
-            Err(error) => Err(Failure::from_error(Exit::Usage, &error)),
-        },
+    let endpoint = named.map_or_else(
+        || spec.endpoint.to_string(),
+        |address| format!("{} at {address}", spec.endpoint.host),
+    );
+    let mut report = Report::new(spec, &seen, &world.operator(""), endpoint, &drills);
+    let result = async {
+        if arguments.suite.is_some() {
+            match &newest {
+                Some(newest) => {
+                    Box::pin(newest.try_restore(
+                        &arguments.identity,
+                        &world.hosts,
+                        &mut report,
+                        console,
+                    ))
+                    .await?
+                }
+                None => report.not_tested("The restore of a backup: there is none".into()),
+            }
+        }
+        if report.has_failed() {
+            return Ok(());
+        }
+        Box::pin(runner.run(&drills, &mut report))
+            .await
+            .map_err(|error| failed(&error, &file, console))
     }
-}
-
-fn failed(error: DrillError) -> Failure {
-    let exit = match &error {
-        DrillError::NotDisposable { .. } | DrillError::NotHealthy { .. } => Exit::Refused,
-        DrillError::NoTarget { .. } => Exit::Usage,
-        DrillError::Fault(_) => Exit::StepFailed,
-        DrillError::Api { .. } => Exit::Unknown,
-        DrillError::NotWhole { .. } | DrillError::StaleLeader { .. } => Exit::InvariantBroken,
-    };
-    Failure::from_error(exit, &error)
-}
-
-fn write(arguments: &RunArguments, report: &Report, console: &mut Console) -> Result<(), Failure> {
-    let mut json = serde_json::to_string_pretty(report).expect("a report is plain data");
-    json.push('\n');
-    if let Some(path) = &arguments.report {
-        fs::write(path, &json).map_err(|error| {
-            let doing = format!("could not write the report `{}`", path.display());
-            Failure::doing(Exit::Usage, doing, &error)
-        })?;
-    }
-    match arguments.output.output {
-        Output::Json => console.data(&json)?,
-        Output::Text => console.data(&report.text())?,
-    }
-    if report.passed() {
-        Ok(())
-    } else {
-        Err(Failure::new(
+    .await;
+    report.end(result.as_ref().err().map(output::reason));
+    result.and(output::write(&report, arguments, console))?;
+    match report.has_failed() {
+        true => Err(Failure::new(
             Exit::InvariantBroken,
             "the cluster did not pass the failure test",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Checks the arguments against the file.
+fn drills(arguments: &RunArguments, spec: &Spec) -> Result<Vec<Drill>, Failure> {
+    if let Some(name) = arguments
+        .cluster
+        .as_ref()
+        .filter(|name| **name != spec.name)
+    {
+        return Err(Failure::usage(format!(
+            "the cluster file describes `{}`, not `{name}`",
+            spec.name
+        )));
+    }
+    if let Some(fault) = arguments
+        .fault
+        .filter(|fault| fault.needs_local_hosts() && !spec.local())
+    {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("`{}` only works on local hosts", fault.name()),
+        )
+        .hint(
+            "`quorate drill list` shows the faults for any cluster, such as `isolate` and `reboot`",
+        ));
+    }
+    if !spec.local() && arguments.away.unwrap_or_default().max(arguments.before) > PHASE_MAX {
+        return Err(Failure::usage(format!(
+            "--before and --away are at most {} s, except on local hosts",
+            PHASE_MAX.as_secs()
+        )));
+    }
+    let target = arguments
+        .target
+        .as_deref()
+        .map(|who| {
+            Target::parse(who, spec).ok_or_else(|| {
+                Failure::usage(format!(
+                    "there is no such target: {}",
+                    quorate_base::escape::value(who, 80)
+                ))
+                .hint(format!(
+                    "name a host of the cluster file, or one of {}",
+                    Target::ROLES.map(|role| role.to_string()).join(", ")
+                ))
+            })
+        })
+        .transpose()?;
+    let all = arguments
+        .fault
+        .map_or_else(Drill::standard_suite, |fault| vec![Drill::of(fault)]);
+    Ok(all
+        .into_iter()
+        .map(|drill| Drill {
+            target: target.clone().unwrap_or(drill.target),
+            before: arguments.before,
+            away: arguments.away.unwrap_or(drill.away),
+            ..drill
+        })
+        .collect())
+}
+
+async fn access(arguments: &RunArguments, cluster: &ClusterFile) -> Result<Access, Failure> {
+    let (spec, text) = (&cluster.spec, kubeconfig::fetch(cluster).await?);
+    let kubeconfig = Kubeconfig::parse(&text, cluster.path.parent().unwrap_or(&cluster.path))
+        .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+    // A name in the nodes' /etc/hosts is unknown to this machine.
+    let mut address = arguments
+        .endpoint_address
+        .or_else(|| Some((spec.endpoint_address().filter(|_| spec.hosts_file)?, 0).into()));
+    if let Some(address) = address.as_mut().filter(|address| address.port() == 0) {
+        address.set_port(spec.endpoint.port);
+    }
+    Ok(Access {
+        kubeconfig,
+        address,
+    })
+}
+
+fn confirm(spec: &Spec, console: &mut Console) -> Result<(), Failure> {
+    let hint = format!("add --cluster {} to run this plan", spec.name);
+    if console.terminal.stdin
+        && console.confirm(
+            "Inject these faults into the running cluster",
+            spec.name.as_str(),
+            &hint,
+        )?
+    {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Refused,
+        "a drill needs the cluster's name; nothing was changed",
+    )
+    .hint(hint))
+}
+
+fn failed(error: &DrillError, file: &str, console: &mut Console) -> Failure {
+    let status = |exit| {
+        Failure::from_error(exit, error).hint(format!(
+            "`quorate status {file}` shows the cluster's health"
         ))
+    };
+    match error {
+        DrillError::Refused(refusals) => {
+            console.ask(show::refusal::all(refusals, console.paint_err()));
+            let is_unknown = refusals
+                .iter()
+                .all(|one| matches!(one, Refusal::Missing { .. }));
+            Failure::new(
+                if is_unknown {
+                    Exit::Unknown
+                } else {
+                    Exit::Refused
+                },
+                "a safety check has refused the fault",
+            )
+        }
+        DrillError::Inapplicable(_) => Failure::from_error(Exit::Usage, error),
+        DrillError::NotHealthy(_) => status(Exit::Refused),
+        DrillError::Host(_) | DrillError::Local(_) | DrillError::NoEffect(_) => {
+            status(Exit::StepFailed)
+        }
+        DrillError::NotReverted { .. } | DrillError::NoBaseline(_) | DrillError::Api { .. } => {
+            status(Exit::Unknown)
+        }
+        DrillError::Interrupted => status(Exit::Interrupted),
     }
 }

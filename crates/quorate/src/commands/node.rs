@@ -34,6 +34,13 @@ pub enum Command {
         /// The size of its snapshot.
         snapshot_bytes: u64,
     },
+    /// Write the greeting line, and restore the archive from stdin into a temporary etcd.
+    TryRestore {
+        /// The size of its snapshot.
+        snapshot_bytes: u64,
+    },
+    /// Revert the fault of a drill, if there is one.
+    RevertFault,
     /// Take a backup and keep it on this host.
     ScheduledBackup,
     /// Clean up after a scheduled backup, and record that it was killed if systemd says so.
@@ -80,6 +87,20 @@ pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure
             quorate_node::receive_archive(&Paths::host(), *snapshot_bytes, std::io::stdin().lock())
                 .map_err(failed)
         }
+        Command::TryRestore { snapshot_bytes } => {
+            greet(&mut std::io::stdout())?;
+            let trial = quorate_node::try_restore(
+                std::io::stdin(),
+                *snapshot_bytes,
+                None,
+                "/".as_ref(),
+                &|_| {},
+            );
+            console.line(Box::pin(trial).await.map_err(failed)?)
+        }
+        Command::RevertFault => quorate_node::revert_fault(&Paths::host())
+            .await
+            .map_err(failed),
         Command::ScheduledBackup => {
             let voice = console.voice();
             quorate_node::run_scheduled(&Paths::host(), &|line| voice.say(line))

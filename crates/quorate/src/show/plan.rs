@@ -36,6 +36,7 @@ pub fn expected(plan: &Plan, goal: &Goal, seen: &Observation) -> Option<Vec<Expe
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Drill
         | Goal::Tune { .. }
         | Goal::Maintain { .. }
         | Goal::Upgrade { .. }

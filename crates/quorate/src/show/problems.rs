@@ -66,7 +66,7 @@ fn next(next: &Next, file: &Path) -> String {
     }
 }
 
-fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     match text
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "/._-+@:,".contains(c))

@@ -12,7 +12,8 @@ pub mod ssh_serial;
 use self::cluster::Cluster;
 use crate::{
     catalogue::{Chain, DEFAULT, Need, Scenario, Tier},
-    membership::{drills, guard},
+    drill,
+    membership::guard,
 };
 
 pub const CHAINS: &[Chain] = &[
@@ -29,8 +30,13 @@ pub const CHAINS: &[Chain] = &[
             },
             Scenario {
                 name: "drills",
-                about: "every drill: leader, follower, a node by name, power and freeze; reports as JSON; refused drills",
-                run: |stage| stage.shared(Cluster::create, drills::run),
+                about: "power loss and freeze of the leader, a follower and a node by name; reports as JSON; refused drills",
+                run: |stage| stage.shared(Cluster::create, drill::local::run),
+            },
+            Scenario {
+                name: "drill-outages",
+                about: "a full disk, etcd's quota, and power loss of two and of all control-plane nodes",
+                run: |stage| stage.shared(Cluster::create, drill::local::outages),
             },
             Scenario {
                 name: "guard",

@@ -185,6 +185,20 @@ impl Bare {
         })
     }
 
+    /// Blocks all packets between this machine and the hosts, which still reach each other.
+    pub fn cut_operator_off(&self) -> Result<()> {
+        self.runtime.block_on(async {
+            let mut cuts = Vec::new();
+            for (host, _) in self.cluster.powers().await? {
+                cuts.extend(
+                    &self.cluster.isolation(&host.name, true).await?
+                        - &self.cluster.isolation(&host.name, false).await?,
+                );
+            }
+            Ok(self.cluster.cut(cuts).await?)
+        })
+    }
+
     /// Lets all hosts and `more` addresses connect to each other, whatever their roles in the cluster file.
     pub fn open_all(&self, more: &[Ipv4Addr]) -> Result<()> {
         self.runtime.block_on(async {

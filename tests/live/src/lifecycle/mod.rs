@@ -21,6 +21,11 @@ pub const CHAINS: &[Chain] = &[Chain {
             run: |stage| stage.shared(Cluster::create, newcomer::run),
         },
         Scenario {
+            name: "drill",
+            about: "a drill over SSH: the node with the shared address no longer hears the others",
+            run: |stage| stage.shared(Cluster::create, dead_node::drill),
+        },
+        Scenario {
             name: "dead-node",
             about: "under load: the holder of the shared address loses power, and a new host replaces it",
             run: |stage| stage.shared(Cluster::create, dead_node::run),

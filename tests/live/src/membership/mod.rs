@@ -1,8 +1,7 @@
-//! Nodes fail, and are replaced, added and removed. [`drills`] and [`guard`] change no node, and run in a chain of [`crate::create`].
+//! Nodes fail, and are replaced, added and removed. [`guard`] changes no node, and runs in a chain of [`crate::create`].
 
 mod cluster;
 pub mod control_plane_nodes;
-pub mod drills;
 pub mod guard;
 mod interrupted;
 mod replace;

@@ -229,7 +229,7 @@ pub(super) async fn verify(
         let plain = encrypted.decrypt();
         let plain = plain.map_err(|error| unopened(Exit::Unexpected, file, &error))?;
         let (bytes, say) = (backup.summary.snapshot_bytes, |line: &str| voice.say(line));
-        let trial = quorate_node::try_restore(plain, bytes, &programs, work.path(), &say);
+        let trial = quorate_node::try_restore(plain, bytes, Some(&programs), work.path(), &say);
         let secrets = interrupts.interruptible(Box::pin(trial)).await?;
         opened.secrets = Some(secrets.map_err(|error| {
             let doing = format!("the test restore of `{}` failed", file.display());

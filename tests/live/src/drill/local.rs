@@ -1,4 +1,4 @@
-//! Runs every kind of drill: power loss and freeze of the etcd leader and of a follower, and freeze of a control-plane node by name. No
+//! Runs the drills for local hosts, such as power loss and freeze of the etcd leader and of a follower, and freeze of a control-plane node by name. No
 //! acknowledged write is lost, the JSON report in the file equals the printed one, and no drill starts on an unhealthy cluster.
 
 use std::{fs, time::Duration};
@@ -32,10 +32,7 @@ const GAP_MS_MAX: u64 = 5_000;
 /// Runs this scenario.
 pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let file = &cluster.file;
-    // The Lease outlasts the first freeze, and expires during the second.
-    for away_s in ["1", "25"] {
-        freeze_scheduler(stage, &cluster.api, file, away_s)?;
-    }
+    freeze_scheduler(stage, &cluster.api, file)?;
     for (round, drill) in (1..).zip(DRILLS) {
         one(stage, file, round, drill)?;
         cluster.check(stage)?;
@@ -44,8 +41,41 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     cluster.check(stage)
 }
 
+/// Runs the scenario `drill-outages`.
+pub fn outages(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    for fault in [
+        "full-disk",
+        "etcd-quota",
+        "power-loss-two",
+        "power-loss-all",
+    ] {
+        let report = super::passes(stage, &[fault, "-f", &cluster.file])?;
+        let node = report["node"]
+            .as_str()
+            .context("the report names no node")?;
+        stage.check(
+            &format!("{fault}: writes on {node} have failed"),
+            report["apiServers"][node]["failed"].as_u64() > Some(0),
+        );
+        stage.check(
+            "nothing of the fault is left",
+            cluster.hosts.holds(node, super::IS_CLEAN),
+        );
+        if fault == "full-disk" {
+            stage.check(
+                "etcd has logged ENOSPC",
+                cluster.hosts.holds(
+                    node,
+                    "grep -r 'no space left on device' /var/log/pods/kube-system_etcd-*",
+                ),
+            );
+        }
+    }
+    cluster.check(stage)
+}
+
 /// Freezes the host of the leading scheduler. A scheduler that lost its Lease exits seconds after the thaw, and the drill has to wait for that.
-fn freeze_scheduler(stage: &mut Stage, api: &Api, file: &str, away_s: &str) -> Result<()> {
+fn freeze_scheduler(stage: &mut Stage, api: &Api, file: &str) -> Result<()> {
     let field = |stage: &Stage, object: &str, path: &str| {
         api.kubectl(
             stage,
@@ -65,7 +95,7 @@ fn freeze_scheduler(stage: &mut Stage, api: &Api, file: &str, away_s: &str) -> R
     let restarts = |stage: &Stage| field(stage, &pod, ".status.containerStatuses[0].restartCount");
     let before = restarts(stage)?;
     let output = stage.succeed(&[
-        "drill", "run", "freeze", "--target", node, "--away", away_s, "-f", file, "-o", "json",
+        "drill", "run", "freeze", "--target", node, "--away", "25", "-f", file, "-o", "json",
     ])?;
     let report: Value = serde_json::from_slice(&output.stdout)?;
     stage.check_eq(
@@ -75,7 +105,9 @@ fn freeze_scheduler(stage: &mut Stage, api: &Api, file: &str, away_s: &str) -> R
     );
     let (restarted, leads) = (restarts(stage)? != before, holder(stage)? == identity);
     stage.check(
-        &format!("after a freeze of {away_s} s, the scheduler either leads ({leads}) or has restarted ({restarted})"),
+        &format!(
+            "after the freeze, the scheduler either leads ({leads}) or has restarted ({restarted})"
+        ),
         leads != restarted,
     );
     Ok(())

@@ -1,0 +1,149 @@
+//! Drops packets with an nftables table of its own. Start at [`Filter::new`].
+//!
+//! The rules only match the cluster's addresses and the API's ports. A login may also need a VPN, a directory or a network disk.
+
+use std::{collections::BTreeSet, fmt::Display, net::IpAddr};
+
+use quorate_plan::{
+    Spec,
+    drill::{Injection, Traffic},
+    observation::HostFacts,
+    ports::BALANCER_ON_CONTROL_PLANE,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{run, units, verify};
+use crate::{command::Tools, error::ActionError, packets, paths::Paths, resolve, shared_address};
+
+const TABLE: &str = "quorate-drill";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Filter {
+    commands: String,
+    /// The units of keepalived that are stopped meanwhile. Without a link it releases its address, and no rule would keep it from announcing that.
+    units: Vec<String>,
+}
+
+impl Filter {
+    pub(super) async fn new(
+        paths: &Paths,
+        traffic: Traffic,
+        injection: &Injection,
+        spec: &Spec,
+        facts: &HostFacts,
+    ) -> Result<Self, ActionError> {
+        let (mut others, mut ssh, mut units) = (
+            injection.others.clone(),
+            injection.ssh_ports.clone(),
+            Vec::new(),
+        );
+        // The operator's own configuration of SSH may name another port.
+        ssh.extend(
+            facts
+                .listening
+                .get()?
+                .iter()
+                .filter(|(_, program)| program.starts_with("sshd"))
+                .map(|(port, _)| port),
+        );
+        if traffic == Traffic::All {
+            others.extend(resolve::resolve(paths, &Tools::default(), &spec.endpoint.host).await?);
+            for unit in [shared_address::UNIT, "keepalived.service"] {
+                if !units::is_stopped(unit).await? {
+                    units.push(unit.to_owned());
+                }
+            }
+        }
+        others.retain(IpAddr::is_ipv4);
+        let api = [6443, BALANCER_ON_CONTROL_PLANE, spec.endpoint.port].into();
+        Ok(Self {
+            commands: commands(traffic, &set(&others), &set(&ssh), &set(&api)),
+            units,
+        })
+    }
+
+    pub(super) async fn add(&self) -> Result<(), ActionError> {
+        run("nft", &[&self.commands]).await?;
+        for unit in &self.units {
+            units::stop(unit).await?;
+        }
+        verify("a dropped packet", || async {
+            let chain = run("nft", &["list", "chain", "ip", TABLE, "lost"]).await?;
+            Ok(chain
+                .split_once("packets ")
+                .is_some_and(|(_, count)| !count.starts_with('0')))
+        })
+        .await
+    }
+
+    pub(super) async fn remove(&self) -> Result<(), ActionError> {
+        if packets::has_table(TABLE)? {
+            run("nft", &["delete", "table", "ip", TABLE]).await?;
+        }
+        for unit in &self.units {
+            units::start_if_stopped(unit).await?;
+        }
+        verify("the rules to be gone", || async {
+            Ok(!packets::has_table(TABLE)?)
+        })
+        .await
+    }
+}
+
+fn set(items: &BTreeSet<impl Display>) -> String {
+    format!(
+        "{{ {} }}",
+        items
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
+}
+
+/// One transaction. Its chains see packets as they are on the wire: before any address is translated, and after all are.
+fn commands(traffic: Traffic, others: &str, ssh: &str, api: &str) -> String {
+    let (from, to) = (
+        format!("incoming ip saddr {others}"),
+        format!("outgoing ip daddr {others}"),
+    );
+    let lost = match traffic {
+        Traffic::All => vec![
+            from,
+            to,
+            format!("incoming fib daddr type local tcp dport {api}"),
+            format!("outgoing tcp sport {api}"),
+            "outgoing ip protocol 112".into(),
+        ],
+        Traffic::Incoming => vec![from],
+        Traffic::Tenth => vec![format!("{from} numgen random mod 10 == 0")],
+        Traffic::EtcdPeers => [from, to]
+            .iter()
+            .flat_map(|host| ["sport", "dport"].map(|port| format!("{host} tcp {port} 2380")))
+            .collect(),
+    };
+    let mut all = vec![
+        format!("add table ip {TABLE}"),
+        format!("add chain ip {TABLE} lost"),
+        format!("add rule ip {TABLE} lost counter drop"),
+    ];
+    for (chain, hook, interface) in [
+        ("incoming", "prerouting priority -300", "iif"),
+        ("outgoing", "postrouting priority 300", "oif"),
+    ] {
+        all.push(format!(
+            "add chain ip {TABLE} {chain} {{ type filter hook {hook}; }}"
+        ));
+        let kept = [
+            format!("{interface} lo"),
+            format!("tcp sport {ssh}"),
+            format!("tcp dport {ssh}"),
+        ];
+        all.extend(kept.map(|packets| format!("add rule ip {TABLE} {chain} {packets} accept")));
+    }
+    all.extend(
+        lost.iter()
+            .map(|packets| format!("add rule ip {TABLE} {packets} goto lost")),
+    );
+    all.join("; ")
+}
