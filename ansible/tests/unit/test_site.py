@@ -419,6 +419,13 @@ def test_a_drill_is_asked_for_and_shown(play):
     assert "every rule held" in output
 
 
+def test_a_drill_passes_the_name_of_the_cluster(play):
+    made = play([])
+    code, output, _ = made.run("-e", "quorate_file=demo.yaml quorate_drill_fault=isolate quorate_drill_cluster=demo", playbook="drill")
+    assert code == 0, output
+    assert made.log() == ["drill run isolate --cluster demo --report %s/drill.json -f demo.yaml" % made.place]
+
+
 def test_a_drill_of_hosts_that_somebody_has_is_refused_with_its_words(play):
     made = play([])
     words = "quorate cannot take power from hosts that it did not make"
