@@ -476,7 +476,7 @@ mod tests {
                 },
             })
         };
-        let unknown = check_host(serving(&own.profile().host, [10, 0, 0, 1]), &own, &report);
+        let unknown = check_host(serving(&own, [10, 0, 0, 1]).profile().host, &own, &report);
         assert!(
             matches!(unknown, Err(ActionError::Refused(_))),
             "an address nobody saw"

@@ -75,3 +75,13 @@ pub fn passes(stage: &mut Stage, arguments: &[&str]) -> Result<Value> {
     );
     Ok(report)
 }
+
+/// Like [`passes`], with objectives for a busy machine. A lasting outage still misses them.
+pub fn passes_loosely(stage: &mut Stage, file: &str, arguments: &[&str]) -> Result<()> {
+    let objectives = "\ndrill: { newConnectionGap: 30s, openConnectionGap: 30s, writeGap: 30s, dnsGap: 30s, newPod: 2m }\n";
+    std::fs::write(
+        stage.directory.join("drill.yaml"),
+        std::fs::read_to_string(file)? + objectives,
+    )?;
+    passes(stage, &[arguments, &["-f", "drill.yaml"]].concat()).map(drop)
+}

@@ -41,21 +41,17 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     has_nothing_to_do(stage, &["apply", "--yes", "-f", file])
 }
 
-/// Runs the scenario `drill`. Its objectives are loose, because a test machine may be busy. A node that kept the address would still miss them.
+/// Runs the scenario `drill`.
 pub fn drill(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    let text = std::fs::read_to_string(&cluster.file)?
-        + "drill: { newConnectionGap: 30s, openConnectionGap: 30s, writeGap: 30s, dnsGap: 30s, newPod: 2m }\n";
-    std::fs::write(stage.directory.join("drill.yaml"), text)?;
-    crate::drill::passes(
+    crate::drill::passes_loosely(
         stage,
+        &cluster.file,
         &[
             "one-way-partition",
             "--target",
             "holder",
             "--cluster",
             super::cluster::NAME,
-            "-f",
-            "drill.yaml",
         ],
     )?;
     cluster.check(stage)
