@@ -1,5 +1,6 @@
 //! Runs the scripts in `tests/scripts`: commands of operators and events in a simulated cluster, with the output that the operators read. Time is
-//! virtual. `QUORATE_BLESS=1` updates the scripts; check the differences before you commit them.
+//! virtual. `QUORATE_BLESS=1` updates the scripts; check the differences before you commit them. `QUORATE_SCRIPTS=old-` selects those whose
+//! names begin like that.
 //!
 //! | line | effect |
 //! |---|---|
@@ -63,7 +64,16 @@ fn scripts() -> Vec<PathBuf> {
 #[test]
 fn commands_print_what_the_scripts_say() {
     let bless = std::env::var_os("QUORATE_BLESS").is_some();
-    let (left, differing) = (Mutex::new(scripts()), Mutex::new(String::new()));
+    let prefix = std::env::var("QUORATE_SCRIPTS").unwrap_or_default();
+    let mut chosen = scripts();
+    chosen.retain(|path| {
+        path.file_name()
+            .unwrap()
+            .to_string_lossy()
+            .starts_with(&prefix)
+    });
+    assert!(!chosen.is_empty(), "no script begins with {prefix}");
+    let (left, differing) = (Mutex::new(chosen), Mutex::new(String::new()));
     let work = || {
         while let Some(path) = { left.lock().unwrap().pop() } {
             // Tells which script a panic is about.

@@ -101,6 +101,7 @@ impl Test<'_> {
         self.progress.build("Lints", &mut build::cargo(&lints))?;
         self.licences()?;
         self.python()?;
+        self.go()?;
         self.shell()?;
         self.terraform(terraform::Tier::Quick)?;
         self.collection()

@@ -1,4 +1,4 @@
-//! Lints of the files in Python and shell, and the types of the Ansible plugins.
+//! Lints of the files in Python, Go and shell, and the types of the Ansible plugins.
 
 use std::process::Command;
 
@@ -14,6 +14,7 @@ const PYTHON_LINTERS: Tool = Tool {
 
 const PYTHON_LINTS: &str = "Lints of Python";
 const PLUGIN_TYPES: &str = "Types of the Ansible plugins";
+const GO_LINTS: &str = "Lints of Go";
 const SHELL_LINTS: &str = "Lints of shell scripts";
 
 impl Test<'_> {
@@ -47,6 +48,27 @@ impl Test<'_> {
                 .arg("ansible/plugins"),
         )?;
         self.tally.add(2, 0, 0);
+        Ok(())
+    }
+
+    /// Checks the format of the stand-in for kube-vip, and vets it.
+    pub(super) fn go(&mut self) -> Result<()> {
+        if !machine::on_path("go") {
+            ensure!(!self.ci, "CI runs everything, but Go is missing");
+            self.progress.skip(GO_LINTS, "skipped");
+            self.skip(format!("{GO_LINTS}: Go is not installed"));
+            return Ok(());
+        }
+        // Not every version of gofmt fails for a difference.
+        let script = r#"! "$(go env GOROOT)/bin/gofmt" -d . 2>&1 | grep . && go vet -trimpath ."#;
+        self.progress.run(
+            GO_LINTS,
+            Command::new("sh")
+                .current_dir(build::root().join("tests/live/kube-vip"))
+                .env("CGO_ENABLED", "0")
+                .args(["-c", script]),
+        )?;
+        self.tally.add(1, 0, 0);
         Ok(())
     }
 
