@@ -10,6 +10,9 @@ use crate::{clients, error::ActionError, facts, shown};
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
 
+const CRI_SOCKET: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
+const INSTANCE_CONFIG: &str = "/var/lib/kubelet/instance-config.yaml";
+
 /// Allows the user in the API servers' client certificates, which kubeadm issues, to connect to kubelets.
 const KUBELET_CLIENT: &str = "kubeadm:apiserver-kubelet-client";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
@@ -31,6 +34,7 @@ impl Act for state::Registered {
             })
             .await?;
         allow_kubelets(&client).await?;
+        record_runtime(work, &client).await?;
         if object.control_plane {
             // If the taint was removed manually afterwards, it is not added again.
             return Ok(());
@@ -57,6 +61,34 @@ impl Act for state::Registered {
         )
         .await
     }
+}
+
+/// Before 1.34, kubeadm keeps the runtime's socket in an annotation instead of a file, and its upgrade commands fail without it.
+pub(super) async fn record_runtime(work: &Work<'_>, client: &Client) -> Result<(), ActionError> {
+    if work.paths.at(INSTANCE_CONFIG).exists() {
+        return Ok(());
+    }
+    let (path, doing) = (
+        format!("/api/v1/nodes/{}", work.node),
+        "annotating this host's node",
+    );
+    let object = client
+        .get(&path, ANSWER_WITHIN)
+        .await
+        .map_err(ActionError::kube(doing))?;
+    if object["metadata"]["annotations"][CRI_SOCKET].is_null() {
+        let other = work
+            .seen
+            .system(work.node)
+            .and_then(|system| system.other_runtime.clone());
+        let socket = other.unwrap_or_else(|| format!("unix://{}", facts::CONTAINERD));
+        let patch = json!({ "metadata": { "annotations": { CRI_SOCKET: socket } } });
+        client
+            .patch(&path, PatchKind::Merge, &patch, ANSWER_WITHIN)
+            .await
+            .map_err(ActionError::kube(doing))?;
+    }
+    Ok(())
 }
 
 /// The label and taint of a control-plane node. A patch replaces the whole list of taints, so it contains the existing ones.

@@ -14,6 +14,7 @@ use crate::{
         ANSWER_WITHIN, Act, TOOL_WITHIN, Work,
         cluster_config::{PROXY_PODS, local_kubeconfig},
         config_map, note, own_api,
+        registered::record_runtime,
     },
     error::ActionError,
     facts,
@@ -42,6 +43,8 @@ impl Act for state::AddonsUpgraded {
         if Version::parse(&self.version)
             .is_none_or(|version| version.minor() >= UPGRADE_PHASES_SINCE)
         {
+            // A Node that was deleted has registered again without it.
+            record_runtime(work, &client).await?;
             let kubeconfig = local_kubeconfig(work, &self.node)?;
             let config = format!(
                 "apiVersion: kubeadm.k8s.io/v1beta4\nkind: UpgradeConfiguration\napply: {{ kubernetesVersion: v{} }}\n",
