@@ -3,7 +3,7 @@
 use quorate_plan::spec::{Official, Proxy};
 
 use super::{
-    tests::{installed_on, machine, program},
+    tests::{installed_on, machine, on, program},
     *,
 };
 use crate::testing::{self, Machine};
@@ -101,6 +101,48 @@ async fn what_the_owner_has_stays() {
         let error = installed_on(&machine, &official()).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
         assert_eq!(installation(&machine, "apt-get"), "");
+    }
+}
+
+#[tokio::test]
+async fn a_host_of_another_tool_gets_the_repository_of_the_next_minor_version() {
+    let machine = debian("1.6.20~ds1-1");
+    machine.write(
+        "/var/lib/dpkg/status",
+        "Package: kubelet\nStatus: hold ok installed\nVersion: 1.31.4-1.1\n\n",
+    );
+    machine.write("/script/apt-cache", "case \"$*\" in *quorate-kubernetes*) echo 'kubelet | 1.32.3-1.1 | x';; *) echo 'kubelet | 1.31.4-1.1 | x';; esac\n");
+    let step = async |work: &Work<'_>| download(work, None, "1.32.3").await;
+    let error = on(&machine, None, step).await.unwrap_err();
+    assert!(error.to_string().contains("source: official"), "{error}");
+    assert_eq!(
+        on(&machine, Some(official()), step).await.unwrap(),
+        ["kubelet=1.32.3-1.1"]
+    );
+    let list = machine.read("/etc/apt/sources.list.d/quorate-kubernetes.list");
+    assert!(list.contains("/v1.32/deb"), "{list}");
+}
+
+#[tokio::test]
+async fn containerd_1_gives_way_to_the_vendors_unless_it_is_held() {
+    for (status, packages, expected) in [
+        ("install", Some(official()), "containerd.io=2.2.1-1"),
+        ("install", None, "offer no containerd 2"),
+        ("hold", Some(official()), "apt-mark unhold containerd"),
+    ] {
+        let machine = debian("1.6.20~ds1-1");
+        machine.write(
+            "/var/lib/dpkg/status",
+            format!(
+                "Package: containerd\nStatus: {status} ok installed\nVersion: 1.6.20~ds1-1\n\n"
+            ),
+        );
+        let result = on(&machine, packages, async |work| {
+            runtime::download_second(work).await
+        })
+        .await;
+        let text = result.unwrap_or_else(|error| error.to_string());
+        assert!(text.contains(expected), "{text}");
     }
 }
 

@@ -90,14 +90,28 @@ pub(super) async fn installed_on(
     machine: &Machine,
     packages: &Packages,
 ) -> Result<(), ActionError> {
+    on(machine, None, async |work| {
+        install(work, packages).await.map(drop)
+    })
+    .await
+}
+
+/// Runs an action with the machine's programs, for a cluster file with these packages.
+pub(super) async fn on<T>(
+    machine: &Machine,
+    packages: Option<Packages>,
+    action: impl AsyncFnOnce(&Work<'_>) -> T,
+) -> T {
     let mut tools = Tools::default();
     tools.first = Some(machine.paths.at("/bin"));
     testing::with_work_async(machine, "cp-1", async |work: &Work<'_>| {
+        let mut claim = work.claim.clone();
+        claim.intent.spec.packages = packages;
         let work = Work {
             paths: work.paths,
             node: work.node,
             seen: work.seen,
-            claim: work.claim,
+            claim: &claim,
             tools: &tools,
             identity: &Identity::generate(),
             sealed: Vec::new(),
@@ -105,7 +119,7 @@ pub(super) async fn installed_on(
             progress: &Progress(tokio::sync::mpsc::unbounded_channel().0),
             patience: work.patience,
         };
-        install(&work, packages).await.map(drop)
+        action(&work).await
     })
     .await
 }
