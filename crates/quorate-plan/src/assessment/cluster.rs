@@ -19,8 +19,11 @@ impl Judge<'_> {
     pub(super) fn cluster(&mut self, api: &ApiView) {
         let networked = match self.intent.spec.network.cni {
             Cni::Flannel | Cni::Manifest { .. } => true,
-            // The user installs the pod network. If any node is ready, there is one.
-            Cni::None => (api.nodes.get()).is_ok_and(|nodes| nodes.values().any(|node| node.ready)),
+            // A new cluster waits for the user's pod network, until a node is ready. One that another tool has created had its own.
+            Cni::None => {
+                self.is_of_another_tool(api)
+                    || (api.nodes.get()).is_ok_and(|nodes| nodes.values().any(|node| node.ready))
+            }
         };
         let nodes = api.nodes.get().map(|nodes| self.nodes(nodes, networked));
         self.left_over(api);
@@ -37,6 +40,27 @@ impl Judge<'_> {
         }
         self.unknown
             .extend(checked.into_iter().filter_map(Result::err));
+    }
+
+    /// Whether the cluster has the note of an adoption, or an API server on a host without Quorate's components.
+    fn is_of_another_tool(&self, api: &ApiView) -> bool {
+        let serves_without_components = |node| {
+            let components = self
+                .seen
+                .host(node)
+                .and_then(|facts| facts.components.get());
+            matches!(
+                (self.seen.api_at(node), components),
+                (Ok(Some(_)), Ok(None))
+            )
+        };
+        matches!(api.notes.get(), Ok(Some(notes)) if notes.contains_key(ADOPTED))
+            || self
+                .intent
+                .spec
+                .control_plane
+                .keys()
+                .any(serves_without_components)
     }
 
     fn nodes(&mut self, nodes: &BTreeMap<NodeName, Node>, networked: bool) {

@@ -76,6 +76,8 @@ pub struct ForeignKube {
     pub deprecated_apis: BTreeMap<String, u32>,
     /// Members report the versions in their tags, not those of their machines.
     pub has_true_etcd_tags: bool,
+    /// Whether all nodes have lost the configuration of the pod network.
+    pub has_lost_network: bool,
 }
 
 /// Identifies a certificate by its names: certificates with the same names count as the same.

@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    pub(super) fn give_kube_vip(&mut self, node: &NodeName, pod: Option<KubeVip>) {
+    pub(crate) fn give_kube_vip(&mut self, node: &NodeName, pod: Option<KubeVip>) {
         let system = self.system(node);
         (system.runs_kube_vip, system.kube_vip) = (pod.is_some(), pod);
     }
@@ -205,6 +205,7 @@ impl World {
             ["uses-api", api, minor] => kubes.for_each(|kube| {
                 kube.deprecated_apis = [(api.into(), minor.parse().expect("a number"))].into()
             }),
+            ["loses-pod-network"] => kubes.for_each(|kube| kube.has_lost_network = true),
             ["uses-no-old-api"] => kubes.for_each(|kube| kube.deprecated_apis.clear()),
             _ => return false,
         }

@@ -426,6 +426,7 @@ impl World {
                 let networked = kube.notes.as_ref().is_some_and(has_note)
                     || kube.kubeadm.as_ref().is_some_and(owners)
                     || self.foreign;
+                let networked = networked && !kube.foreign.has_lost_network;
                 let object = kube.nodes.entry(node.clone()).or_insert_with(|| Node {
                     other_flannel_address: None,
                     ready: false,
