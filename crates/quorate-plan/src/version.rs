@@ -9,6 +9,9 @@ use quorate_base::releases::{ETCD_UPGRADES_FROM, kubeadm_tags};
 pub struct Version(pub [u32; 3]);
 
 impl Version {
+    /// The oldest Kubernetes that a new cluster can have.
+    pub const OLDEST_SUPPORTED: Self = Self([1, *quorate_base::releases::SUPPORTED.start(), 0]);
+
     /// Ignores a leading `v`, and suffixes such as `-0` and `+git`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text

@@ -137,7 +137,7 @@ impl Convergence<'_> {
         let spec = self.spec;
         let refuse = |reason| Err(Refusal::NotCreatable { reason });
         if Version::parse(&spec.kubernetes)
-            .is_some_and(|version| version.minor() < *SUPPORTED.start())
+            .is_some_and(|version| version < Version::OLDEST_SUPPORTED)
         {
             return refuse(format!(
                 "Kubernetes {} instead of {}",

@@ -11,7 +11,7 @@ use quorate_plan::{
     step::Reason,
 };
 
-use super::{foreign, waits};
+use super::{foreign, old, waits};
 use crate::{
     World,
     fixture::bundle,
@@ -63,9 +63,13 @@ pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
             earlier.spec.installs_nothing = false;
             earlier.bundle = bundle(&earlier.spec.kubernetes);
         }
-        grow(&mut world, &earlier)?;
-        if foreign::is_existing(intent, approved) {
-            foreign::existed(&mut world, &earlier, approved)?;
+        if let Some(version) = old::running(intent) {
+            old::create(&mut world, &earlier, approved, &version)?;
+        } else {
+            grow(&mut world, &earlier)?;
+            if foreign::is_existing(intent, approved) {
+                foreign::existed(&mut world, &earlier, approved)?;
+            }
         }
     }
     if converts {
@@ -75,6 +79,7 @@ pub fn imagine(intent: &Intent, approved: &Plan) -> Result<World, String> {
     name_members(&mut world, approved);
     let_die(&mut world, approved);
     be_like(&mut world, kind);
+    old::learn(&mut world, approved);
     // Steps that the planner returns here, but that are not in the approved plan, were already satisfied. Execute them.
     for _ in 0..approved.len() + 200 {
         let planned = planned(intent, &world)?;
@@ -174,6 +179,7 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
     }
     grow_old(&mut world, approved);
     world.systems_like(intent, approved);
+    old::learn(&mut world, approved);
     name_old_node(&mut world, intent, approved);
     world.settle();
     let nodes: Vec<NodeName> = world.machines.keys().cloned().collect();

@@ -12,6 +12,7 @@ mod foreign;
 mod goal;
 mod happened;
 mod imagine;
+mod old;
 mod runs;
 
 use quorate_plan::{

@@ -21,7 +21,10 @@ use super::{
 
 /// What kubeadm stores when it receives that configuration. kubeadm adds the directory of the certificates itself.
 fn configuration(settings: &ClusterSettings, made_with: &Adopted) -> Adopted {
-    let text = settings.cluster_configuration() + "certificatesDir: /etc/kubernetes/pki\n";
+    let mut text = settings.cluster_configuration();
+    if made_with.certificate_folder().is_none() {
+        text += "certificatesDir: /etc/kubernetes/pki\n";
+    }
     Adopted {
         // The configuration of kubelets never changes.
         kubelet: made_with.kubelet.clone(),
