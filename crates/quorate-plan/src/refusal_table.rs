@@ -478,7 +478,7 @@ macro_rules! refusal_table {
         stored: BTreeSet<Stored>,
     } => "objects in the cluster still contain the old address:{}", lines(stored);
 
-    /// The cluster has something that no conversion was tested with, so it is unknown whether it will keep working.
+    /// The cluster has something that Quorate was not tested with, so it is unknown whether it will keep working.
     Unproven = "unproven", accepted {
         /// The existing control-plane node.
         node: NodeName,

@@ -17,10 +17,14 @@ fn of_endpoint<'a>(spec: &Spec, seen: &'a Observation) -> Option<&'a KubeVip> {
     .then_some(pod)
 }
 
+/// Whether kube-vip has the endpoint. There is no load balancer then.
+pub fn is_behind_kube_vip(spec: &Spec, seen: &Observation) -> bool {
+    of_endpoint(spec, seen).is_some()
+}
+
 /// Whether kube-vip has the endpoint, and cannot move it to this node.
 pub(super) fn leaves_out(spec: &Spec, seen: &Observation, node: &NodeName) -> bool {
-    of_endpoint(spec, seen).is_some()
-        && !seen.system(node).is_some_and(|system| system.runs_kube_vip)
+    is_behind_kube_vip(spec, seen) && !seen.system(node).is_some_and(|system| system.runs_kube_vip)
 }
 
 impl Judge<'_> {
