@@ -108,7 +108,7 @@ pub struct Probe {
 
 impl Probe {
     /// Creates the namespace and starts all streams. `address` is the endpoint's address, to which they connect whatever the name in the kubeconfig
-    /// resolves to on this machine.
+    /// resolves to on this machine. With `relists`, the watch lists again if an API server has restarted and no longer has its revision.
     ///
     /// # Errors
     /// If the namespace cannot be created or listed: the cluster was already unusable before the test.
@@ -117,6 +117,7 @@ impl Probe {
         kubeconfig: &Kubeconfig,
         address: Option<SocketAddr>,
         namespace: &str,
+        relists: bool,
     ) -> Result<Self, KubeError> {
         let fresh = || Client::new(kubeconfig, address);
         let clients = Clients {
@@ -125,7 +126,7 @@ impl Probe {
             write: fresh()?,
             watch: fresh()?,
             servers: BTreeMap::new(),
-            relists: false,
+            relists,
         };
         Self::start_with(period, clients, namespace).await
     }

@@ -74,7 +74,7 @@ impl Load {
         address: Option<SocketAddr>,
         namespace: &'static str,
     ) -> Result<Self> {
-        Self::start_every(2 * PERIOD, kubeconfig, address, namespace)
+        Self::start_every(2 * PERIOD, kubeconfig, address, namespace, false)
     }
 
     /// Like [`Self::start_at`], with half as many requests. Six hosts need most of two cores while nodes join a cluster in conversion.
@@ -83,7 +83,7 @@ impl Load {
         address: Option<SocketAddr>,
         namespace: &'static str,
     ) -> Result<Self> {
-        Self::start_every(4 * PERIOD, kubeconfig, address, namespace)
+        Self::start_every(4 * PERIOD, kubeconfig, address, namespace, false)
     }
 
     /// Like [`Self::start_at`], with as many requests as a drill sends, to measure short gaps.
@@ -92,7 +92,7 @@ impl Load {
         address: Option<SocketAddr>,
         namespace: &'static str,
     ) -> Result<Self> {
-        Self::start_every(PERIOD, kubeconfig, address, namespace)
+        Self::start_every(PERIOD, kubeconfig, address, namespace, false)
     }
 
     fn start_every(
@@ -100,6 +100,7 @@ impl Load {
         kubeconfig: &Path,
         address: Option<SocketAddr>,
         namespace: &'static str,
+        relists: bool,
     ) -> Result<Self> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -107,7 +108,13 @@ impl Load {
             .build()?;
         let kubeconfig = Kubeconfig::load(kubeconfig)?;
         let probe = runtime
-            .block_on(Probe::start_every(period, &kubeconfig, address, namespace))
+            .block_on(Probe::start_every(
+                period,
+                &kubeconfig,
+                address,
+                namespace,
+                relists,
+            ))
             .context("the load could not begin")?;
         Ok(Self {
             runtime,
@@ -120,9 +127,17 @@ impl Load {
         })
     }
 
-    /// For an endpoint that takes longer to fail over, or cannot.
-    pub fn with_gaps_up_to(self, gap_max: Duration) -> Self {
-        Self { gap_max, ..self }
+    /// Like [`Self::start_light`], for an endpoint that takes longer to fail over, or cannot. Afterwards it may lead to an API server that has started
+    /// later than the last event of the watch, which then lists again like any client.
+    pub fn start_with_outages(
+        kubeconfig: &Path,
+        namespace: &'static str,
+        gap_max: Duration,
+    ) -> Result<Self> {
+        Ok(Self {
+            gap_max,
+            ..Self::start_every(4 * PERIOD, kubeconfig, None, namespace, true)?
+        })
     }
 
     /// Leaves the namespace in the cluster at the end.
