@@ -87,6 +87,7 @@ pub fn follow_runs(runs: &Path, happened: &[Dated]) -> Result<Vec<Told>, Journal
     let mut happened = happened.iter().peekable();
     // What the latest run with effects started from, and the time of its last event.
     let (mut before_latest, mut latest_until) = (Left::default(), None);
+    let mut is_built_for_etcd = false;
     for (run, recording) in recordings {
         let began = recording.entries.first().map(|entry| entry.at);
         let until = recording.entries.last().map(|entry| entry.at);
@@ -98,7 +99,19 @@ pub fn follow_runs(runs: &Path, happened: &[Dated]) -> Result<Vec<Told>, Journal
             .into_iter()
             .map(|entry| entry.event)
             .collect();
+        let goal = match events.first() {
+            Some(Event::Started { intent, .. }) => Some(&intent.goal),
+            _ => None,
+        };
+        // A conversion depends on the owner's configuration, which the plan for etcd before it does not show.
+        if is_built_for_etcd && matches!(goal, Some(Goal::Convert { .. })) {
+            left.worlds.clear();
+        }
         let (mut found, mut after) = one(&events, &left);
+        is_built_for_etcd = matches!(
+            (goal, &found),
+            (Some(Goal::UpgradeEtcd { .. }), Found::Reconstructed { .. })
+        );
         let is_effect = |event: &Event| matches!(event, Event::StepStarted { .. });
         if events.iter().any(is_effect) {
             (before_latest, latest_until) = (left.clone(), until);

@@ -3,7 +3,6 @@
 use std::{fs, net::Ipv4Addr, process::Output, time::Duration};
 
 use anyhow::Result;
-use quorate_testkit::conform::Happened;
 
 use super::images;
 use crate::{
@@ -43,7 +42,7 @@ impl Cluster {
     ) -> Result<Self> {
         let archives = images::archives(stage)?;
         let shape = Shape {
-            everywhere: [WITH_MIRRORS, WITHOUT_ETCD].concat(),
+            everywhere: shape.everywhere + WITH_MIRRORS + WITHOUT_ETCD,
             cluster: shape.cluster + "certificatesDir: /etc/kubernetes/ssl\n",
             ..shape
         };
@@ -123,8 +122,6 @@ impl Cluster {
 
     /// Runs a command that changes the cluster, and returns what it printed.
     pub fn change(&self, stage: &mut Stage, command: &[&str]) -> Result<String> {
-        // The model has neither these versions nor this layout.
-        stage.tell(NAME, Happened::ByHand);
         Ok(said(&stage.succeed(
             &[command, &["--yes", "-f", &self.file]].concat(),
         )?))

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use quorate_testkit::conform::Happened;
 use serde_json::Value;
 
 use super::{
-    cluster::{Cluster, WITHIN},
+    cluster::{Cluster, NAME, WITHIN},
     images,
 };
 use crate::{
@@ -46,8 +47,7 @@ pub(super) fn run(stage: &mut Stage) -> Result<()> {
     let kubeconfig = &Api::of(stage, file, None)?.kubeconfig;
 
     // The only API server restarts with its etcd.
-    let load =
-        Load::start_light(kubeconfig, None, "quorate-live-conversion")?.with_gaps_up_to(WITHIN);
+    let load = Load::start_with_outages(kubeconfig, "quorate-live-conversion", WITHIN)?;
     let parts = [("conversion", load.now())];
     ends_with(
         stage,
@@ -55,7 +55,17 @@ pub(super) fn run(stage: &mut Stage) -> Result<()> {
         3,
         "--upgrade-etcd",
     )?;
-    cluster.change(stage, &["convert", "--upgrade-etcd"])?;
+    let text = cluster.change(stage, &["convert", "--upgrade-etcd"])?;
+    stage.check(
+        "it asks for no change of a load balancer",
+        !text.contains("your load balancer"),
+    );
+    let nodes = cluster.kubectl(FIRST_NODE, "get nodes -o yaml")?;
+    stage.check_eq(
+        "all nodes have the annotation that kubeadm's upgrades read",
+        &nodes.matches("/cri-socket: unix://").count(),
+        &4,
+    );
     cluster.check_etcd(stage, FIRST_NODE, 3, "3.5.32")?;
     load.finish(stage, &parts)?;
     cluster
@@ -63,7 +73,7 @@ pub(super) fn run(stage: &mut Stage) -> Result<()> {
         .apply(&SERVICE.replace("WEB", &official(stage, "coredns")?))?;
     cluster.foreign.on_first_node(SPREAD)?;
 
-    let load = Load::start_light(kubeconfig, None, NAMESPACE)?.with_gaps_up_to(GAP_MAX);
+    let load = Load::start_with_outages(kubeconfig, NAMESPACE, GAP_MAX)?;
     let mut parts = vec![("loss of the holder", load.now())];
     let nodes = replace_holder(stage, cluster)?;
 
@@ -89,15 +99,17 @@ fn create(stage: &mut Stage) -> Result<Cluster> {
         empty: vec![("cp-2", 12), ("cp-3", 13), (SPARE, 14)],
         ..Names::default()
     };
-    // Kubespray makes this link.
     let before = format!(
-        "mkdir -p /etc/kubernetes/manifests /etc/kubernetes/ssl; ln -s /etc/kubernetes/ssl /etc/kubernetes/pki\ncat >/etc/kubernetes/manifests/kube-vip.yaml <<END\n{}\nEND",
+        "mkdir -p /etc/kubernetes/manifests\ncat >/etc/kubernetes/manifests/kube-vip.yaml <<END\n{}\nEND",
         manifest()
     );
     let shape = Shape {
         endpoint: Some(ADDRESS),
         images: ["3.5.15-0", "stand-in"]
             .map(|tag| images::path(stage, tag))
+            .into(),
+        // Kubespray makes this link. `kubeadm join` writes the CA to the default folder.
+        everywhere: "mkdir -p /etc/kubernetes/ssl; ln -s /etc/kubernetes/ssl /etc/kubernetes/pki"
             .into(),
         before,
         ..Shape::default()
@@ -137,6 +149,7 @@ spec:
 
 fn renew(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
     expire(stage, &cluster.foreign.hosts, &[WORKER, FIRST_NODE])?;
+    stage.tell(NAME, Happened::ByHand);
     let hosts = [
         ("--control-plane-node", FIRST_NODE),
         ("--worker", WORKER),
