@@ -17,4 +17,5 @@ mod official;
 mod packages;
 mod ports;
 mod seeing;
+mod spellings;
 mod targets;

@@ -86,8 +86,8 @@ silently dropped would only be noticed when the setting is needed.
 The message lists the valid keys and suggests the closest one. `quorate schema` prints a JSON Schema for editors, which then
 complete and check keys while you type.";
     WrongType = "Q0103", "wrong type", "\
-The value has the wrong type for this key, such as a list instead of a string, or a string instead of a number. Numbers
-and `true`/`false` are written without quotes; lists in brackets or as lines beginning with `-`; groups of keys in braces or as indented
+The value has the wrong type for this key, such as a list instead of a string, or a string instead of a number. Lists
+are written in brackets or as lines beginning with `-`; groups of keys in braces or as indented
 lines.";
     MissingKey = "Q0104", "missing key", "\
 A required key is missing. The message points to the group that needs it. `quorate init` writes a file with every required key
@@ -112,7 +112,8 @@ The file is empty, or its top level is not a YAML mapping. `quorate init cluster
 The key's value is empty: nothing after the colon, `null`, `~` or an empty string. Leave the key out to get its default, or
 write a value.";
     TooLarge = "Q0112", "file too large", "\
-A cluster file is a few kilobytes. To limit memory use, Quorate refuses a file that is larger than 1 MiB or nested more than 32 levels deep.";
+A cluster file is a few kilobytes. To limit memory use, Quorate refuses a file that is larger than 1 MiB or nested more than 32 levels deep,
+or that has more than 1000 mirrors or arguments for one component.";
 
     // 02: hosts.
     BadName = "Q0201", "invalid name", "\
@@ -155,7 +156,7 @@ With `count`, addresses are assigned by a fixed rule inside the subnet: control-
 
 You can list up to 5000 existing workers, which is Kubernetes' node limit.";
     BadPort = "Q0211", "not a TCP port", "\
-A TCP port is a number from 1 to 65535, written without quotes. Port 0 means any free port, which clients could not know.";
+A TCP port is a number from 1 to 65535. Port 0 means any free port, which clients could not know.";
     NoMeaning = "Q0212", "key that has no meaning here", "\
 The key has no effect with the file's other settings. `subnet` applies only to local hosts, which Quorate creates in a separate network. `user`,
 `port`, `identity` and `sudo` apply only to existing hosts, reached over SSH: on local hosts, Quorate logs in as root with a key that it generates. A
@@ -212,7 +213,7 @@ Use the address of a load balancer, or better a DNS name, which can be pointed e
 New clusters need Kubernetes 1.34 to 1.37. An existing cluster of another tool may run 1.29 or later: its file has `network: { cni: none }`, as
 `quorate adopt` writes it. kubeadm's configuration, etcd's version and the flags of the components change between versions, and only these are tested.";
     InexactVersion = "Q0405", "version that is not exact", "\
-Write the full version, such as 1.35.4, without `v`: `1.35` would mean another version next month, and two runs of one file would not give
+Write the full version, such as 1.35.4: `1.35` would mean another version next month, and two runs of one file would not give
 the same cluster.";
     BalancerOnControlPlane = "Q0406", "load balancer on a control-plane node", "\
 A load balancer host is also a control-plane node or worker. kube-apiserver holds port 6443 on every address of its host, so a load balancer

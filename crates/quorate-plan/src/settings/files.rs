@@ -94,6 +94,17 @@ impl SettingsSpec {
             }
         }
         if let Some(server) = self.components.0.get_mut(API_SERVER) {
+            for (flag, values) in &server.arguments {
+                let named = values.iter().flat_map(|value| value.split([',', ':']));
+                let mut named =
+                    named.filter_map(|path| path.strip_prefix(FOLDER)?.strip_prefix('/'));
+                if let Some(absent) = named.find(|file| !files.contains_key(*file)) {
+                    return Err(invalid(format!(
+                        "the API server would not start: its argument `{flag}` names {FOLDER}/{0}, and it gets no such file\nhint: add your {0} to `apiServer.extraFiles`",
+                        escape::line(absent)
+                    )));
+                }
+            }
             server.files = files;
         }
         Ok(())
@@ -105,15 +116,18 @@ fn prepared(text: &str, kind: Option<&str>) -> Result<(String, Vec<String>), Str
     if text.contains("PRIVATE KEY-----") {
         return Err(format!("it contains a private key. {NO_SECRETS}"));
     }
-    let parsed = serde_saphyr::from_str::<Value>(text);
-    let is_mapping = parsed.as_ref().is_ok_and(Value::is_object);
+    // This skips empty documents, such as the one after a final `---`.
+    let parsed = serde_saphyr::from_multiple::<Value>(text);
+    let is_mapping = matches!(parsed.as_deref(), Ok([Value::Object(_)]));
     if kind.is_none() && !is_mapping && text.contains("-----BEGIN CERTIFICATE-----") {
         return Ok((text.to_owned(), Vec::new()));
     }
-    let mut value = parsed.map_err(|error| match error.location() {
+    let documents = parsed.map_err(|error| match error.location() {
         Some(at) => format!("invalid YAML at line {}, column {}", at.line(), at.column()),
-        None => "expected one YAML document".to_owned(),
+        None => "invalid YAML".to_owned(),
     })?;
+    let [mut value] = <[Value; 1]>::try_from(documents)
+        .map_err(|all| format!("expected one YAML document, found {}", all.len()))?;
     match kind {
         Some(kind) if value["kind"] != kind => return Err(format!("expected `kind: {kind}`")),
         None if !is_mapping => return Err("expected PEM certificates, or a YAML mapping".into()),
@@ -211,6 +225,36 @@ mod tests {
             assert!(error.contains(&format!("`{key}` holds")), "{error}");
             assert!(!error.contains("s3cr3t"), "{error}");
         }
+    }
+
+    #[test]
+    fn only_empty_documents_may_follow() {
+        let of = |text| prepared(text, Some("Policy"));
+        assert_eq!(
+            of("---\nkind: Policy\n---\n# end\n").unwrap(),
+            of("kind: Policy").unwrap()
+        );
+        assert_eq!(
+            of("kind: Policy\n---\nkind: Policy").unwrap_err(),
+            "expected one YAML document, found 2"
+        );
+    }
+
+    #[test]
+    fn an_argument_names_only_files_that_the_nodes_get() {
+        let mut spec = SettingsSpec::default();
+        let server = spec.components.0.entry(API_SERVER.into()).or_default();
+        server
+            .arguments
+            .insert("oidc-ca-file".into(), vec![place("ca.pem")]);
+        let read = |_: &str| Ok("-----BEGIN CERTIFICATE-----\n".to_owned());
+        assert!(
+            spec.load(read, |why| why)
+                .unwrap_err()
+                .contains("`oidc-ca-file` names")
+        );
+        spec.sources.insert("oidc/ca.pem".into(), None);
+        spec.load(read, |why| why).unwrap();
     }
 
     #[test]

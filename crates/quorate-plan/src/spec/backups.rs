@@ -69,18 +69,3 @@ impl Read for BackupsKey {
         Some(Self(keys))
     }
 }
-
-impl Read for At<Vec<At<String>>> {
-    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let Value::List(items) = &node.value else {
-            findings.wrong_type(node.span.clone(), "a list", node.kind());
-            return None;
-        };
-        Some(At {
-            value: (items.iter())
-                .filter_map(|item| At::<String>::read(findings, item))
-                .collect(),
-            span: node.span.clone(),
-        })
-    }
-}

@@ -225,6 +225,7 @@ fn kubernetes(
     let Some(At { value, span }) = key else {
         return Some(KUBERNETES.to_owned());
     };
+    let value = value.strip_prefix(['v', 'V']).unwrap_or(value);
     let parts: Vec<&str> = value.split('.').collect();
     let number = |raw: &&str| {
         (raw.bytes().all(|b| b.is_ascii_digit()) && (raw.len() == 1 || !raw.starts_with('0')))
@@ -235,7 +236,7 @@ fn kubernetes(
     let minors = if may_exist { KNOWN } else { SUPPORTED };
     let supported = releases::listed(minors.clone());
     match numbers.as_deref() {
-        Some([1, minor, _]) if minors.contains(minor) => Some(value.clone()),
+        Some([1, minor, _]) if minors.contains(minor) => Some(value.to_owned()),
         Some([1, minor]) if minors.contains(minor) => {
             let found = findings.report(
                 Code::InexactVersion,
@@ -256,16 +257,13 @@ fn kubernetes(
             None
         }
         _ => {
-            let short: String = value.chars().take(60).collect();
+            let short: String = key?.value.chars().take(60).collect();
             let found = findings.report(
                 Code::InexactVersion,
                 span.clone(),
                 format!("`{short}` is not an exact version"),
             );
             found.label = "expected three numbers, as in 1.35.4".into();
-            if value.starts_with('v') {
-                found.help.push("write it without `v`".into());
-            }
             None
         }
     }

@@ -7,7 +7,7 @@ use super::{
     findings::Findings,
     hosts,
     raw::{self, At, Components, Mirrors, Source},
-    read::{Read, missing_key, present, shown},
+    read::{Read, is_short, missing_key, present, shown},
     yaml::{Node, Value},
 };
 use crate::diagnostic::Code;
@@ -91,11 +91,31 @@ fn is_url(address: &str) -> bool {
         && address.bytes().all(plain)
 }
 
+/// Whether a URL has no port, or a valid one. Another one is reported.
+fn has_valid_port(findings: &mut Findings<'_>, url: &At<String>) -> bool {
+    let host = url.value.split('/').nth(2).unwrap_or_default();
+    let is_invalid = |port: &str| !port.is_empty() && port.parse::<std::num::NonZeroU16>().is_err();
+    if host
+        .split_once(':')
+        .is_some_and(|(_, port)| is_invalid(port))
+    {
+        findings
+            .report(
+                Code::BadPort,
+                url.span.clone(),
+                "the port of this URL is not a TCP port",
+            )
+            .label = "expected a number from 1 to 65535".into();
+        return false;
+    }
+    true
+}
+
 /// Parses the address of a repository.
 fn repository_of(findings: &mut Findings<'_>, written: &At<String>) -> Option<String> {
     let address = &written.value;
     if is_url(address) {
-        return Some(address.clone());
+        return has_valid_port(findings, written).then(|| address.clone());
     }
     let short: String = address.chars().take(60).collect();
     let found = findings.report(
@@ -143,6 +163,9 @@ impl Read for Mirrors {
             findings.wrong_type(node.span.clone(), expected, node.kind());
             return None;
         };
+        if !is_short(findings, node, "mirrors") {
+            return None;
+        }
         let mut mirrors = BTreeMap::new();
         for entry in entries {
             let registry = At {
@@ -268,7 +291,8 @@ fn repositories(
 /// Parses a URL, and drops its final slash. The message does not repeat it, because it may contain a password.
 fn url(findings: &mut Findings<'_>, written: &At<String>) -> Option<String> {
     if is_url(&written.value) {
-        return Some(written.value.trim_end_matches('/').to_owned());
+        return has_valid_port(findings, written)
+            .then(|| written.value.trim_end_matches('/').to_owned());
     }
     let span = written.span.clone();
     if written.value.contains('@') {

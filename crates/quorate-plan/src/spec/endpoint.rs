@@ -76,6 +76,11 @@ pub(super) fn balancers(
     let missing = raw::Balancer::default();
     let written = endpoint.balancer.as_ref();
     let balancer = written.unwrap_or(&missing);
+    // After a mistake in one of these keys, the others cannot be judged.
+    let is_invalid = |key, is_read: bool| !is_read && balancer.written.contains(key);
+    if is_invalid("kind", balancer.kind.is_some()) || is_invalid("on", balancer.on.is_some()) {
+        return None;
+    }
     let kind = balancer
         .kind
         .as_ref()

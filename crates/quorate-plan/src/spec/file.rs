@@ -23,12 +23,18 @@ pub(super) fn read(findings: &mut Findings<'_>, root: &Node) -> Option<File> {
 
 impl Read for At<Vec<Host>> {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let Value::List(items) = &node.value else {
-            findings
-                .wrong_type(node.span.clone(), "a list of hosts", node.kind())
-                .help
-                .push("write each host as `- { name: cp-1, address: 10.0.1.11 }`".into());
-            return None;
+        let items = match &node.value {
+            Value::List(items) => items.as_slice(),
+            Value::Map(entries) if entries.iter().any(|entry| entry.key == "name") => {
+                std::slice::from_ref(node)
+            }
+            Value::Map(_) | Value::Scalar { .. } => {
+                findings
+                    .wrong_type(node.span.clone(), "a list of hosts", node.kind())
+                    .help
+                    .push("write each host as `- { name: cp-1, address: 10.0.1.11 }`".into());
+                return None;
+            }
         };
         Some(At {
             value: (items.iter())

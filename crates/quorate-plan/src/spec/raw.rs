@@ -139,7 +139,7 @@ groups! {
         /// The cluster's name: 1 to 40 of a-z, 0-9 and `-`. Unique among the clusters of one operator.
         #[schemars(required)]
         name = "name": required At<String>,
-        /// Kubernetes version, exact and without `v`: 1.34.x, 1.35.x or 1.36.x. Default: 1.35.4.
+        /// The exact Kubernetes version: 1.34.x to 1.37.x, or from 1.29.x on for a cluster of another tool. Default: 1.35.4.
         kubernetes = "kubernetes": optional At<String>,
         /// The API's stable name, and the load balancer behind it.
         endpoint = "endpoint": optional Endpoint,
@@ -193,7 +193,7 @@ groups! {
     Backups "backups" {
         /// The interval: 1, 2, 3, 4, 6, 8, 12 or 24. Default: 12.
         #[schemars(range(min = 1, max = 24))]
-        every_hours = "everyHours": optional At<u64>,
+        every_hours = "everyHours": optional_hours At<u64>,
         /// How many backups each node keeps: 1 to 200. Default: 5.
         #[schemars(range(min = 1, max = 200))]
         keep = "keep": optional At<u64>,
@@ -250,10 +250,10 @@ groups! {
     Timers "etcd.timers" {
         /// The time between heartbeats: 10 to 1000.
         #[schemars(required, range(min = 10, max = 1000))]
-        heartbeat_ms = "heartbeatMs": required At<u64>,
+        heartbeat_ms = "heartbeatMs": required_ms At<u64>,
         /// The election timeout: 200 to 10000, and at least five heartbeats.
         #[schemars(required, range(min = 200, max = 10000))]
-        election_ms = "electionMs": required At<u64>,
+        election_ms = "electionMs": required_ms At<u64>,
     }
 
     /// The API's stable name, and the load balancer behind it.
@@ -304,7 +304,7 @@ groups! {
         /// How long the controller manager and the scheduler of a failed node stay the leaders: 5 to 300. `quorate tune` applies a change.
         /// Default: it stays as it is, which is 15 in a new cluster.
         #[schemars(range(min = 5, max = 300))]
-        leader_lease_s = "leaderLeaseSeconds": optional At<u64>,
+        leader_lease_s = "leaderLeaseSeconds": optional_seconds At<u64>,
     }
 
     /// The workers.

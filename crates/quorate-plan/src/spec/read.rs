@@ -4,9 +4,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
+    time::Duration,
 };
 
-use quorate_base::escape;
+use quorate_base::{duration, escape};
 
 use super::{
     elsewhere::ELSEWHERE,
@@ -62,11 +63,11 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
                 findings.leave_the_rest();
                 break;
             }
-            let first = *before.entry(&entry.key).or_insert(entry);
+            let first = *before.entry(key_of(entry)).or_insert(entry);
             if !std::ptr::eq(first, entry) {
                 let what = format!("`{}` is written twice in {name}", shown(&entry.key));
                 findings.twice(what, first.span.clone(), entry.span.clone());
-            } else if !keys.contains(&entry.key.as_str()) {
+            } else if !keys.contains(&key_of(entry)) {
                 unknown_key(findings, entry, name, keys, table);
             }
         }
@@ -107,6 +108,33 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
         self.optional(key)
     }
 
+    /// Reads an optional number of hours.
+    pub(super) fn optional_hours(&mut self, key: &str) -> Option<At<u64>> {
+        self.time(key, Duration::from_secs(3600))
+            .or_else(|| self.optional(key))
+    }
+
+    /// Reads an optional number of seconds.
+    pub(super) fn optional_seconds(&mut self, key: &str) -> Option<At<u64>> {
+        self.time(key, Duration::from_secs(1))
+            .or_else(|| self.optional(key))
+    }
+
+    /// Reads a required number of milliseconds.
+    pub(super) fn required_ms(&mut self, key: &str) -> Option<At<u64>> {
+        self.time(key, Duration::from_millis(1))
+            .or_else(|| self.required(key))
+    }
+
+    /// A number of these units, which may be written with any unit. Reports nothing.
+    fn time(&self, key: &str, unit: Duration) -> Option<At<u64>> {
+        let node = &entry(self.entries, key)?.node;
+        Some(At {
+            value: duration::count(node.text()?, unit)?,
+            span: node.span.clone(),
+        })
+    }
+
     /// Reads a key that is required unless Terraform's output replaces it.
     pub(super) fn required_unless_terraform<T: Read>(&mut self, key: &str) -> Option<T> {
         let provider = entry(self.entries, "provider").map(|provider| &provider.node.value);
@@ -114,8 +142,8 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
             Some(Value::Map(entries)) => entry(entries, "kind"),
             Some(Value::Scalar { .. } | Value::List(_)) | None => None,
         };
-        let kind = kind.map(|kind| &kind.node.value);
-        match matches!(kind, Some(Value::Scalar { text, .. }) if text == "terraform") {
+        let kind = kind.and_then(|kind| kind.node.text());
+        match kind.is_some_and(|kind| kind.eq_ignore_ascii_case("terraform")) {
             true => self.optional(key),
             false => self.required(key),
         }
@@ -123,7 +151,10 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
 
     /// Keys that are in the file, including those with invalid values.
     pub(super) fn written(&self) -> BTreeSet<String> {
-        self.entries.iter().map(|entry| entry.key.clone()).collect()
+        self.entries
+            .iter()
+            .map(|entry| key_of(entry).to_owned())
+            .collect()
     }
 
     /// The position of the group. Empty: its `count` or `hosts` is there, but invalid.
@@ -136,7 +167,15 @@ impl<'f, 'a, 'n> Group<'f, 'a, 'n> {
 const MEMBERS: [&str; 2] = ["count", "hosts"];
 
 fn entry<'n>(entries: &'n [Entry], key: &str) -> Option<&'n Entry> {
-    entries.iter().find(|entry| entry.key == key)
+    entries.iter().find(|entry| key_of(entry) == key)
+}
+
+/// YAML 1.1 reads `on` as a boolean, so programs such as PyYAML write that key back as `true`.
+fn key_of(entry: &Entry) -> &str {
+    match entry.key.as_str() {
+        "true" => "on",
+        key => key,
+    }
 }
 
 fn known(table: Table, group: &str) -> &'static [&'static str] {
@@ -246,28 +285,28 @@ impl Read for At<String> {
     }
 }
 
+/// Reads a scalar, with or without quotes.
+fn scalar<T>(
+    findings: &mut Findings<'_>,
+    node: &Node,
+    expected: &str,
+    parse: fn(&str) -> Option<T>,
+) -> Option<At<T>> {
+    let span = node.span.clone();
+    if let Some(value) = node.text().and_then(parse) {
+        return Some(At { value, span });
+    }
+    let seen = node.text().map_or_else(
+        || node.kind().to_owned(),
+        |text| format!("`{}`", shown(text)),
+    );
+    findings.wrong_type(span, expected, &seen);
+    None
+}
+
 impl Read for At<u64> {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let read = match &node.value {
-            Value::Scalar { text, plain: true } => text.parse().ok(),
-            _ => None,
-        };
-        if let Some(value) = read {
-            return Some(At {
-                value,
-                span: node.span.clone(),
-            });
-        }
-        let quoted = matches!(&node.value, Value::Scalar { text, plain: false } if text.parse::<u64>().is_ok());
-        let seen = match &node.value {
-            Value::Scalar { text, plain: true } => format!("`{}`", shown(text)),
-            _ => node.kind().to_owned(),
-        };
-        let found = findings.wrong_type(node.span.clone(), "a number", &seen);
-        if quoted {
-            found.help.push("write it without quotes".into());
-        }
-        None
+        scalar(findings, node, "a number", |text| text.parse().ok())
     }
 }
 
@@ -295,39 +334,82 @@ impl Read for At<u16> {
 
 impl Read for At<bool> {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let value = match &node.value {
-            Value::Scalar { text, plain: true } => match text.as_str() {
-                "true" => Some(true),
-                "false" => Some(false),
+        scalar(findings, node, "`true` or `false`", |text| {
+            match text.to_ascii_lowercase().as_str() {
+                "true" | "yes" | "y" | "on" => Some(true),
+                "false" | "no" | "n" | "off" => Some(false),
                 _ => None,
-            },
-            _ => None,
-        };
-        match value {
-            Some(value) => Some(At {
-                value,
-                span: node.span.clone(),
-            }),
-            None => {
-                let seen = match &node.value {
-                    Value::Scalar { text, plain: true } => format!("`{}`", shown(text)),
-                    _ => node.kind().to_owned(),
-                };
-                findings.wrong_type(node.span.clone(), "`true` or `false`", &seen);
-                None
             }
-        }
+        })
     }
 }
 
-/// Reads a value that must be one of several words.
+/// One text stands for a list, with commas between its items.
+impl Read for At<Vec<At<String>>> {
+    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
+        let span = node.span.clone();
+        let value = match &node.value {
+            Value::List(items) => items
+                .iter()
+                .filter_map(|item| At::<String>::read(findings, item))
+                .collect(),
+            // The comment of an SSH key may have commas.
+            Value::Scalar { text, .. } if text.starts_with("ssh-") && text.contains(" AAAA") => {
+                vec![At::<String>::read(findings, node)?]
+            }
+            Value::Scalar { .. } => {
+                let all = At::<String>::read(findings, node)?.value;
+                let items = all
+                    .split(',')
+                    .map(str::trim)
+                    .filter(|item| !item.is_empty());
+                items
+                    .map(|item| At {
+                        value: item.to_owned(),
+                        span: span.clone(),
+                    })
+                    .collect()
+            }
+            Value::Map(_) => {
+                findings.wrong_type(span, "a list", node.kind());
+                return None;
+            }
+        };
+        Some(At { value, span })
+    }
+}
+
+/// Maximum number of a component's arguments, or of mirrors. The API server has fewer than 200 flags.
+const ITEMS_MAX: usize = 1000;
+
+/// Whether a list or group is short enough. One that is not is reported.
+pub(super) fn is_short(findings: &mut Findings<'_>, node: &Node, what: &str) -> bool {
+    let count = match &node.value {
+        Value::List(items) => items.len(),
+        Value::Map(entries) => entries.len(),
+        Value::Scalar { .. } => 1,
+    };
+    if count > ITEMS_MAX {
+        findings.report(
+            Code::TooLarge,
+            node.span.clone(),
+            format!("there are {count} {what}, and at most {ITEMS_MAX} are possible"),
+        );
+    }
+    count <= ITEMS_MAX
+}
+
+/// Reads a value that must be one of several words, in any letter case.
 pub(super) fn word<T: Clone>(
     findings: &mut Findings<'_>,
     node: &Node,
     words: &[(&str, T)],
 ) -> Option<At<T>> {
     let given = At::<String>::read(findings, node)?;
-    if let Some((_, value)) = words.iter().find(|(word, _)| *word == given.value) {
+    if let Some((_, value)) = words
+        .iter()
+        .find(|(word, _)| word.eq_ignore_ascii_case(&given.value))
+    {
         return Some(At {
             value: value.clone(),
             span: given.span,

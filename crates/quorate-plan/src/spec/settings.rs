@@ -6,7 +6,7 @@ use super::{
     endpoint::dns_name,
     findings::Findings,
     raw::{At, ExtraArgs, File, KEYS, Span},
-    read::{Read, missing_key, shown, unknown_key},
+    read::{Read, is_short, missing_key, shown, unknown_key},
     yaml::{Node, Value},
 };
 use crate::{
@@ -43,7 +43,9 @@ pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpe
         };
         let own = spec.components.0.entry(component.into()).or_default();
         for (At { value: name, span }, value) in given {
-            if is_allowed(findings, component, (&name, &value), span) {
+            if is_allowed(findings, component, (&name, &value), span.clone())
+                && let Some(value) = as_number(findings, &name, value, span)
+            {
                 own.arguments.entry(name).or_default().push(value);
             }
         }
@@ -125,6 +127,55 @@ fn is_allowed(
     why.is_none()
 }
 
+/// Arguments with a size that their component only reads as a number of bytes.
+const SIZES: [&str; 6] = [
+    "quota-backend-bytes",
+    "max-request-bytes",
+    "audit-log-truncate-max-batch-size",
+    "audit-log-truncate-max-event-size",
+    "audit-webhook-truncate-max-batch-size",
+    "audit-webhook-truncate-max-event-size",
+];
+
+/// Converts a size such as `8Gi` for one of [`SIZES`]. Other arguments keep their value.
+fn as_number(findings: &mut Findings<'_>, name: &str, value: String, span: Span) -> Option<String> {
+    let digits = value.replace('_', "");
+    let is_hexadecimal = digits
+        .strip_prefix("0x")
+        .is_some_and(|hex| i64::from_str_radix(hex, 16).is_ok());
+    if !SIZES.contains(&name) || digits.parse::<i64>().is_ok() || is_hexadecimal {
+        return Some(value);
+    }
+    let bytes = bytes(&value);
+    if bytes.is_none() {
+        let message = format!("`{}` is not a size for `{name}`", shown(&value));
+        findings.report(Code::BadArgument, span, message).label =
+            "expected a number of bytes, or a size such as 8Gi or 500MB".into();
+    }
+    bytes.map(|bytes| bytes.to_string())
+}
+
+/// Parses a size with one of Kubernetes' units, and an optional `B`.
+fn bytes(text: &str) -> Option<i64> {
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
+    let unit = unit.to_ascii_lowercase();
+    let unit = unit.strip_suffix('b').unwrap_or(&unit);
+    let (base, prefix) = unit
+        .strip_suffix('i')
+        .map_or((1000_i64, unit), |prefix| (1024, prefix));
+    let power = (1..)
+        .zip(["k", "m", "g", "t"])
+        .find(|(_, known)| *known == prefix)?
+        .0;
+    let (whole, fraction) = number
+        .trim_end()
+        .split_once('.')
+        .unwrap_or((number.trim_end(), ""));
+    let digits: u32 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_i64.checked_pow(fraction.len().try_into().ok()?)?;
+    Some(i64::from(digits).checked_mul(base.pow(power))? / scale)
+}
+
 /// The text of a value as it is written, which may be empty.
 fn text(findings: &mut Findings<'_>, node: &Node, key: &Span) -> Option<String> {
     match &node.value {
@@ -169,6 +220,9 @@ fn item(findings: &mut Findings<'_>, node: &Node) -> Option<(At<String>, String)
 
 impl Read for ExtraArgs {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
+        if !is_short(findings, node, "arguments") {
+            return None;
+        }
         let mut read: Vec<(At<String>, String)> = Vec::new();
         match &node.value {
             Value::List(items) => read.extend(items.iter().filter_map(|one| item(findings, one))),
@@ -211,6 +265,26 @@ mod tests {
         assert_eq!(flags(map, "kube-scheduler"), ["--a=0.10", "--b=no", "--c="]);
         let list = "etcd: { extraArgs: [{ name: a, value: 2 }, { name: a, value: 1 }] }";
         assert_eq!(flags(list, "etcd"), ["--a=2", "--a=1"]);
+    }
+
+    #[test]
+    fn sizes_become_bytes() {
+        for (size, bytes) in [
+            ("8Gi", "8589934592"),
+            ("1.5GiB", "1610612736"),
+            ("500MB", "500000000"),
+            ("2g", "2000000000"),
+            ("-1", "-1"),
+        ] {
+            let lines = format!("etcd: {{ extraArgs: {{ quota-backend-bytes: {size} }} }}");
+            assert_eq!(
+                flags(&lines, "etcd"),
+                [format!("--quota-backend-bytes={bytes}")]
+            );
+        }
+        for wrong in ["large", "8Xi", "-8Gi", "Gi", "99999999999Ti"] {
+            assert_eq!(super::bytes(wrong), None, "{wrong}");
+        }
     }
 
     #[test]

@@ -50,6 +50,14 @@ impl Node {
         matches!(&self.value, Value::Scalar { text, plain: true } if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
 
+    /// The text of a scalar that is not null.
+    pub(super) fn text(&self) -> Option<&str> {
+        match &self.value {
+            Value::Scalar { text, .. } if !self.is_null() => Some(text),
+            Value::Scalar { .. } | Value::List(_) | Value::Map(_) => None,
+        }
+    }
+
     /// The kind of the value, for a message.
     pub(super) fn kind(&self) -> &'static str {
         match &self.value {
@@ -220,12 +228,18 @@ impl<'t> Reader<'_, '_, 't> {
         }
     }
 
+    /// Only empty documents may follow.
     fn nothing_more(&mut self) -> Result<(), Broken> {
+        let mut separator = None;
         loop {
             match self.next()? {
                 (Event::DocumentEnd, _) => {}
+                (Event::DocumentStart(..), span) => separator = Some(span),
+                (Event::Scalar(text, ScalarStyle::Plain, ..), _) if ["", "~"].contains(&&*text) => {
+                }
                 (Event::StreamEnd, _) => return Ok(()),
                 (_, span) => {
+                    let span = separator.unwrap_or(span);
                     let message = "a cluster file is plain YAML, this is a second document";
                     let help = "remove `---` and what follows it: a file describes one cluster";
                     self.findings

@@ -1,6 +1,0 @@
-apiVersion: quorate/v1
-name: demo
-endpoint: { host: api.demo.internal }
-controlPlane: { count: 3 }
-provider: { kind: local }
-kubernetes: v1.35.4
