@@ -41,6 +41,15 @@ pub fn value(raw: &str, chars_max: usize) -> String {
     out
 }
 
+/// Quotes a text if a shell would not read it as one word. The text is not escaped yet.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@:,".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
 /// An error with its causes, separated by colons. The text is not escaped yet.
 pub fn chain(error: &dyn Error) -> String {
     let mut out = error.to_string();

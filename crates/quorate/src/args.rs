@@ -1,158 +1,11 @@
 //! Arguments that several commands share. Each command defines its own arguments in [`crate::commands`].
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{path::PathBuf, time::Duration};
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
+use quorate_base::duration;
 
-use crate::{cluster::BackupPlace, commands, console::ColourChoice, exit::Exit, failure::Failure};
-
-/// Highly available kubeadm control planes, over the tools you already run.
-#[derive(Debug, Parser)]
-#[command(
-    name = "quorate",
-    version,
-    max_term_width = 100,
-    disable_help_subcommand = true,
-    before_help = "\
-Examples:
-  quorate init demo.yaml                a commented cluster file to start from
-  quorate plan -f demo.yaml             what would change, and why
-  quorate apply -f demo.yaml            apply it, after asking once
-  quorate status -f demo.yaml           the cluster's health, and which failures it survives
-  quorate explain would-lose-quorum     more about an error code"
-)]
-pub struct Cli {
-    /// What to do.
-    #[command(subcommand)]
-    pub command: Command,
-    /// The options of every command.
-    #[command(flatten)]
-    pub global: GlobalArguments,
-}
-
-impl Cli {
-    /// Parses a command line. The commands that run on hosts have a small parser: the tree of all commands would delay each session, and stay in
-    /// the load balancer's heap. Help and errors always come from the complete one.
-    pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        let Ok(HostCli { command, global }) = HostCli::try_parse_from(arguments) else {
-            return Self::try_parse_from(arguments);
-        };
-        let command = match command {
-            HostCommand::Lb(command) => Command::Lb(command),
-            HostCommand::Node(command) => Command::Node(command),
-        };
-        Ok(Self { command, global })
-    }
-}
-
-#[derive(Parser)]
-struct HostCli {
-    #[command(subcommand)]
-    command: HostCommand,
-    #[command(flatten)]
-    global: GlobalArguments,
-}
-
-#[derive(Subcommand)]
-enum HostCommand {
-    #[command(subcommand)]
-    Lb(commands::lb::Command),
-    #[command(subcommand)]
-    Node(commands::node::Command),
-}
-
-/// The options of every command.
-#[derive(Debug, Args)]
-pub struct GlobalArguments {
-    /// When to use colours: auto, always or never. NO_COLOR and CLICOLOR_FORCE are respected.
-    #[arg(
-        long,
-        global = true,
-        value_enum,
-        value_name = "WHEN",
-        default_value_t,
-        hide_possible_values = true,
-        help_heading = "Global options"
-    )]
-    pub color: ColourChoice,
-    /// What to log on stderr, as `warn` or `quorate_exec=debug`.
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILTER",
-        env = "QUORATE_LOG",
-        default_value = "warn",
-        help_heading = "Global options"
-    )]
-    pub log: String,
-    /// Multiply the time limits for hosts and steps by this number, from 1 to 10.
-    #[arg(long, global = true, value_name = "N", env = "QUORATE_TIMEOUT_SCALE", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10), help_heading = "Global options")]
-    pub timeout_scale: u32,
-}
-
-/// A command.
-#[derive(Debug, Subcommand)]
-#[expect(
-    missing_docs,
-    reason = "the help of a command is written at its arguments"
-)]
-pub enum Command {
-    Quickstart(commands::quickstart::Arguments),
-    Init(commands::init::Arguments),
-    Plan(commands::plan::Arguments),
-    Apply(commands::apply::Arguments),
-    Adopt(commands::adopt::Arguments),
-    Convert(commands::convert::Arguments),
-    Replace(commands::replace::Arguments),
-    Remove(commands::remove::Arguments),
-    Repair(commands::repair::Arguments),
-    Upgrade(commands::upgrade::Arguments),
-    Maintain(commands::maintain::Arguments),
-    Reboot(commands::reboot::Arguments),
-    Tune(commands::tune::Arguments),
-    #[command(subcommand)]
-    Etcd(commands::etcd::Command),
-    #[command(subcommand)]
-    Certs(commands::certs::Command),
-    Status(commands::status::Arguments),
-    Kubeconfig(commands::kubeconfig::Arguments),
-    Destroy(commands::destroy::Arguments),
-    Trust(commands::trust::Arguments),
-    #[command(subcommand)]
-    Backup(commands::backup::Command),
-    Restore(commands::restore::Arguments),
-    Recover(commands::recover::Arguments),
-    #[command(subcommand)]
-    Bundle(commands::bundle::Command),
-    #[command(subcommand)]
-    Local(commands::local::Command),
-    #[command(subcommand)]
-    Lb(commands::lb::Command),
-    #[command(subcommand)]
-    Drill(commands::drill::Command),
-    #[command(subcommand)]
-    Lint(commands::lint::Command),
-    #[command(subcommand)]
-    Infra(commands::infra::Command),
-    #[command(subcommand)]
-    Journal(commands::journal::Command),
-    #[command(subcommand)]
-    Lock(commands::lock::Command),
-    #[command(subcommand)]
-    Step(commands::step::Command),
-    // The earlier names of `step next` and `step run`.
-    #[command(hide = true)]
-    Requests(commands::requests::Arguments),
-    #[command(hide = true)]
-    Provide(commands::provide::Arguments),
-    Hosts(commands::hosts::Arguments),
-    Explain(commands::explain::Arguments),
-    Schema(commands::schema::Arguments),
-    Completion(commands::completion::Arguments),
-    Version(commands::version::Arguments),
-    #[command(subcommand, hide = true)]
-    Node(commands::node::Command),
-}
+use crate::{cluster::BackupPlace, exit::Exit, failure::Failure};
 
 /// Which cluster.
 #[derive(Clone, Debug, Args)]
@@ -179,7 +32,7 @@ pub enum Output {
 }
 
 /// How data is written.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Default, Args)]
 pub struct OutputArgument {
     /// Output format: text for people, json for programs.
     #[arg(
@@ -205,10 +58,20 @@ pub struct AcceptArgument {
 #[derive(Clone, Debug, Default, Args)]
 pub struct BackupArgument {
     /// Directory on this machine for the encrypted backup. Default: a directory in the cluster's state on this machine.
-    #[arg(long, value_name = "DIR", conflicts_with = "undo")]
+    #[arg(
+        long = "dir",
+        alias = "backup",
+        value_name = "DIR",
+        conflicts_with = "undo"
+    )]
     backup: Option<PathBuf>,
     /// Encrypt the backup for this public key: `age1…`, `ssh-ed25519 …` or `ssh-rsa …`. May be repeated. Default: an identity that Quorate creates once on this machine.
-    #[arg(long, value_name = "RECIPIENT", conflicts_with = "undo")]
+    #[arg(
+        long = "recipient",
+        alias = "backup-recipient",
+        value_name = "RECIPIENT",
+        conflicts_with = "undo"
+    )]
     backup_recipient: Vec<String>,
 }
 
@@ -238,56 +101,19 @@ impl BackupArgument {
     }
 }
 
-/// Parses a duration in whole seconds, minutes, hours or days: `90s`, `10m`, `24h`, `7d`. At least a second, at most a year.
+/// Parses a duration in whole seconds, such as `90s`, `1h30m` or `7d`. At least a second, at most a year.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let expected = || "expected a time like 90s, 10m, 24h or 7d, at most 365d".to_owned();
-    let (number, unit) = text
-        .split_at_checked(text.len().saturating_sub(1))
-        .ok_or_else(expected)?;
-    let unit = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 86_400,
-        _ => return Err(expected()),
-    };
-    let number: u64 = number.parse().map_err(|_| expected())?;
-    let seconds = number.checked_mul(unit).ok_or_else(expected)?;
-    (1..=365 * 86_400)
-        .contains(&seconds)
-        .then_some(seconds)
-        .ok_or_else(expected)
+    // A number alone is ambiguous.
+    duration::parse(text)
+        .and(duration::count(text, Duration::from_secs(1)))
+        .filter(|seconds| (1..=365 * 86_400).contains(seconds))
+        .ok_or_else(|| "expected a time like 90s, 1h30m or 7d, at most 365d".to_owned())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_parser_for_hosts_agrees_with_the_complete_one() {
-        let shown = |parsed: Result<Cli, clap::Error>| match parsed {
-            Ok(cli) => format!("{cli:?}"),
-            Err(error) => error.to_string(),
-        };
-        for (line, is_for_hosts) in [
-            ("quorate lb run --config lb.json --log debug", true),
-            ("quorate --color never node serve", true),
-            ("quorate lb run", false),
-            ("quorate lb help", false),
-            ("quorate lb --help", false),
-            ("quorate --version lb status", false),
-            ("quorate status", false),
-        ] {
-            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            assert_eq!(
-                HostCli::try_parse_from(&words).is_ok(),
-                is_for_hosts,
-                "{line}"
-            );
-            assert_eq!(
-                shown(Cli::from_arguments(&words)),
-                shown(Cli::try_parse_from(&words))
-            );
-        }
-    }
+/// Parses a number of days, such as `30` or `30d`.
+pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
+    duration::count(text, Duration::from_secs(86_400))
+        .and_then(|days| u32::try_from(days).ok())
+        .filter(|days| (1..=36_500).contains(days))
+        .ok_or("expected 1 to 36500 days, as in 30 or 30d")
 }

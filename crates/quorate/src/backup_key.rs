@@ -140,7 +140,7 @@ pub(crate) fn without_a_terminal(directories: &Directories) -> Result<Vec<String
     if own.exists() {
         return own.recipients().ok_or_else(|| {
             Failure::usage(format!(
-                "`{}` is encrypted: name its public key with --backup-recipient",
+                "`{}` is encrypted: name its public key with --recipient",
                 own.path.display()
             ))
         });

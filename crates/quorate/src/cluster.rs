@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate_backup::keys;
-use quorate_bundle::{Arch, Bundle};
+use quorate_bundle::{Arch, Bundle, BundleError};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
     Acceptance, Goal, Intent, Observation, Spec,
@@ -122,7 +122,7 @@ impl ClusterFile {
             } else {
                 failure.hint(format!(
                     "`quorate init {}` writes one to start from",
-                    file.display()
+                    crate::show::path_word(file)
                 ))
             }
         })?;
@@ -219,7 +219,7 @@ impl ClusterFile {
             let label = console.paint_err().paint(Style::Bold, "hint:");
             console.say(format!(
                 "{label} `quorate trust -f {}` shows the hosts' keys and pins them",
-                self.path.display()
+                crate::show::path_word(&self.path)
             ));
         }
     }
@@ -429,11 +429,16 @@ pub fn bundle_path(file: &Path, spec: &Spec, directories: &Directories) -> PathB
 /// If there is no valid bundle at this path.
 pub fn open_bundle(path: &Path, kubernetes: &str) -> Result<Bundle, Failure> {
     let bundle = Bundle::open(path).map_err(|error| {
-        Failure::doing(
+        let mut failure = Failure::doing(
             Exit::Usage,
             format!("there are no components of Kubernetes {kubernetes}"),
             &error,
-        )
+        );
+        if matches!(error, BundleError::Absent(_)) {
+            let options = format!("--kubernetes {kubernetes} --out {}", crate::show::path_word(path));
+            failure.hints = vec![format!("compile them with `quorate bundle build {options}`, or get them from your mirror with `quorate bundle fetch {options} --mirror URL`")];
+        }
+        failure
     })?;
     // Hosts run this binary, so they have its processor.
     let arch = bundle.manifest().arch;

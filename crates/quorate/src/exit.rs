@@ -31,6 +31,7 @@ exits! {
     StepFailed = 4, "A step failed or timed out. Completed steps are kept; run the same command again to continue.";
     Unknown = 5, "Something could not be checked, so it is unknown whether the operation is safe or complete.";
     InvariantBroken = 6, "A drill failed: an acknowledged write was lost, the history is inconsistent, an objective was missed, or the backup does not restore.";
+    Pending = 7, "Only for `plan --detailed-exitcode`: the cluster differs from its file.";
     Degraded = 10, "The cluster is degraded: it works, but something is missing or unhealthy.";
     QuorumLost = 11, "etcd has no quorum and accepts no writes.";
     Absent = 12, "There is no cluster yet.";

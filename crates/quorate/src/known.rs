@@ -321,7 +321,7 @@ pub fn forget_reset(
     for node in known.skipped_workers.difference(&before.skipped_workers) {
         console.warn(format!(
             "{node} has left the cluster file, but could not be removed safely: run `quorate remove {node} -f {}`",
-            cluster.path.display()
+            crate::show::path_word(&cluster.path)
         ));
     }
     for node in known
@@ -336,7 +336,7 @@ pub fn forget_reset(
         }
         console.warn(format!(
             "{node} does not answer, so it was not reset: run `quorate repair -f {}` when it is back",
-            cluster.path.display()
+            crate::show::path_word(&cluster.path)
         ));
     }
     Ok(())

@@ -6,6 +6,7 @@
 
 pub mod args;
 pub mod backup_key;
+pub mod cli;
 pub mod cluster;
 pub mod commands;
 pub mod console;
@@ -26,10 +27,11 @@ pub mod text_file;
 
 use std::{ffi::OsString, process::ExitCode};
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use tokio::runtime;
 
 use crate::{
-    args::{Cli, Command},
+    cli::{Cli, Command},
     console::{ColourChoice, Console},
     exit::Exit,
     failure::Failure,
@@ -108,6 +110,7 @@ async fn command(
             commands::quickstart::run(arguments, console, reach).await
         }
         Command::Init(arguments) => commands::init::run(arguments, console),
+        Command::Validate(arguments) => commands::validate::run(arguments, console, reach),
         Command::Plan(arguments) => commands::plan::run(arguments, console, reach).await,
         Command::Apply(arguments) => commands::apply::run(arguments, console, reach).await,
         Command::Adopt(arguments) => commands::adopt::run(arguments, console, reach).await,
@@ -147,7 +150,9 @@ async fn command(
         Command::Hosts(arguments) => commands::hosts::run(arguments, console, reach),
         Command::Explain(arguments) => commands::explain::run(arguments, console),
         Command::Schema(arguments) => commands::schema::run(arguments, console),
-        Command::Completion(arguments) => commands::completion::run(arguments, console),
+        Command::Completion(arguments) => {
+            commands::completion::run(arguments, &Cli::tree(), console)
+        }
         Command::Version(arguments) => commands::version::run(arguments, console),
     }
 }
@@ -178,6 +183,16 @@ fn misunderstood(error: &clap::Error, console: &mut Console) -> Exit {
     if error.use_stderr() {
         let text = show(console.paint_err().colour);
         console.ask(text);
+        if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
+            && error.kind() == ErrorKind::UnknownArgument
+            && !word.starts_with('-')
+            && [".yaml", ".yml"].iter().any(|end| word.ends_with(end))
+        {
+            let file = quorate_base::escape::line(&quorate_base::escape::shell_word(word));
+            console.failure(
+                &Failure::silent(Exit::Usage).hint(format!("name a cluster file with `-f {file}`")),
+            );
+        }
         return Exit::Usage;
     }
     let text = show(console.paint_out().colour);

@@ -53,7 +53,7 @@ pub struct Arguments {
     #[arg(
         id = "master",
         long = "control-plane-node",
-        visible_alias = "master",
+        alias = "master",
         value_name = "NAME=ADDRESS"
     )]
     control_plane_node: Vec<Host>,
@@ -171,7 +171,7 @@ pub async fn run(
         );
         return Err(Failure::usage(message).hint(format!(
             "`quorate adopt {} --endpoint NAME --control-plane-node NAME=ADDRESS --join NAME=ADDRESS --join NAME=ADDRESS` writes one and checks the cluster",
-            arguments.file.display()
+            crate::show::path_word(&arguments.file)
         )));
     }
     let cluster = ClusterFile::read(&arguments.file, directories, console);
@@ -232,7 +232,7 @@ pub async fn run(
     let paint = console.paint_err();
     console.ask(show::refusal::all(&adoption.findings, paint));
     cluster.hint_at_trust(&seen, console);
-    let file = cluster.path.display();
+    let file = show::path_word(&cluster.path);
     match adoption.verdict {
         Verdict::Ready => {
             console.say(match stays {

@@ -38,8 +38,11 @@ pub struct Arguments {
     plan: Option<PathBuf>,
     #[command(flatten)]
     file: FileArgument,
+    /// Show the plan and change nothing, as `quorate plan` does.
+    #[arg(short = 'n', long, alias = "dry-run", conflicts_with_all = ["plan", "yes"])]
+    plan_only: bool,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     accept: AcceptArgument,
@@ -54,6 +57,11 @@ pub async fn run(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    if arguments.plan_only {
+        let arguments =
+            super::plan::Arguments::of(arguments.file.clone(), arguments.accept.clone());
+        return Box::pin(super::plan::run(&arguments, console, reach)).await;
+    }
     console.can_confirm(arguments.yes, "apply", "quorate plan")?;
     let mut saved = arguments.plan.as_deref().map(SavedPlan::read).transpose()?;
     let (mut cluster, mut intent) = match &mut saved {

@@ -347,6 +347,6 @@ pub(super) fn check_components(
         .collect();
     Err(failure.hint(format!(
         "`quorate bundle verify {}` lists all differences; build or fetch the bundle again: correct files are kept",
-        path.display()
+        crate::show::path_word(&path)
     )))
 }

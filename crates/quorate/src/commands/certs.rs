@@ -58,7 +58,7 @@ pub struct RenewArguments {
     /// The control-plane nodes. Default: all of them.
     nodes: Vec<NodeName>,
     /// Renew the certificates of a node if one of them expires within this many days.
-    #[arg(long, value_name = "DAYS", default_value_t = WITHIN_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = WITHIN_DAYS, value_parser = crate::args::days)]
     expiring_within: u32,
     /// Install the certificates that an external CA has signed, from the folder that `quorate certs csr` wrote. All are checked before the first change.
     #[arg(long, value_name = "DIR", conflicts_with = "expiring_within")]
@@ -158,7 +158,7 @@ async fn ask(
                 HostError::Unreachable { .. } => {
                     Failure::from_error(Exit::Unknown, &error).hint(format!(
                         "`quorate status -f {}` shows which nodes respond; you can name only those",
-                        cluster.path.display()
+                        crate::show::path_word(&cluster.path)
                     ))
                 }
                 _ => Failure::from_error(Exit::Unexpected, &error),

@@ -1,9 +1,9 @@
 //! `quorate completion`: prints the completion script for a shell.
 
-use clap::{Args, CommandFactory as _};
+use clap::{Args, Command, builder::PossibleValuesParser};
 use clap_complete::Shell;
 
-use crate::{args::Cli, console::Console, failure::Failure};
+use crate::{console::Console, failure::Failure};
 
 /// Print a completion script for a shell.
 #[derive(Debug, Args)]
@@ -21,8 +21,44 @@ pub struct Arguments {
 ///
 /// # Errors
 /// If stdout cannot be written.
-pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
+pub fn run(arguments: &Arguments, tree: &Command, console: &mut Console) -> Result<(), Failure> {
+    console.data(&script(arguments.shell, tree))
+}
+
+fn script(shell: Shell, tree: &Command) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut Cli::command(), "quorate", &mut script);
-    console.data(&String::from_utf8_lossy(&script))
+    // The generators also offer hidden commands.
+    let visible = tree.get_subcommands().filter(|one| !one.is_hide_set());
+    let codes = PossibleValuesParser::new(super::explain::codes());
+    let mut offered = Command::new("quorate")
+        .version(env!("CARGO_PKG_VERSION"))
+        .disable_help_subcommand(true)
+        .args(tree.get_arguments().cloned())
+        .subcommands(visible.cloned())
+        .mut_subcommand("explain", |explain| {
+            explain.mut_arg("code", |code| code.value_parser(codes))
+        });
+    clap_complete::generate(shell, &mut offered, "quorate", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn completions_have_codes_and_no_aliases() {
+        let script = script(Shell::Bash, &crate::cli::Cli::tree());
+        assert!(script.contains("would-lose-quorum") && script.contains("--dir"));
+        for hidden in [
+            "requests",
+            "provide)",
+            ",node)",
+            "--masters",
+            ",mend)",
+            "--backup ",
+        ] {
+            assert!(!script.contains(hidden), "{hidden}");
+        }
+    }
 }

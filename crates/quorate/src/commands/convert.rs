@@ -25,7 +25,7 @@ Examples:
   quorate convert -f demo.yaml -n                      only show the plan
   quorate convert -f demo.yaml --pause-after backup    back up, and change nothing in the cluster
   quorate convert -f demo.yaml
-  quorate convert -f demo.yaml --backup /mnt/safe --backup-recipient age1…
+  quorate convert -f demo.yaml --dir /mnt/safe --recipient age1…
   quorate convert -f demo.yaml --undo
   quorate convert --accept old-address-in-use=w-1      ignore remaining clients on w-1
   quorate convert --retire-old-endpoint --quiet-for 7d
@@ -148,7 +148,14 @@ pub(super) fn say_where_the_way_back_ends(goal: &Goal, console: &mut Console) {
 mod tests {
     #[test]
     fn times_are_whole_and_bounded() {
-        for (text, expected) in [("90s", 90), ("10m", 600), ("24h", 86_400), ("7d", 604_800)] {
+        for (text, expected) in [
+            ("90s", 90),
+            ("10m", 600),
+            ("24h", 86_400),
+            ("7d", 604_800),
+            ("1h30m", 5400),
+            ("1.5h", 5400),
+        ] {
             assert_eq!(crate::args::seconds(text), Ok(expected));
         }
         for wrong in [
@@ -156,7 +163,7 @@ mod tests {
             "s",
             "0s",
             "1",
-            "1.5h",
+            "1.5s",
             "-1h",
             "366d",
             "1w",

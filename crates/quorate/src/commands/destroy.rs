@@ -25,7 +25,7 @@ pub struct Arguments {
     #[command(flatten)]
     file: FileArgument,
     /// Do not ask for the cluster's name as confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

@@ -33,7 +33,7 @@ use crate::{
     exit::Exit,
     failure::Failure,
     reach::{self, Reach as _, Ssh},
-    show::{self, problems::shell_word},
+    show,
     state::Directories,
 };
 
@@ -156,7 +156,7 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
         ),
         false => None,
     };
-    let file = format!("-f {}", shell_word(&arguments.file.file.to_string_lossy()));
+    let file = format!("-f {}", show::path_word(&arguments.file.file));
     let intent = Intent {
         goal: Goal::Drill,
         ..cluster.intent_for_looking()?

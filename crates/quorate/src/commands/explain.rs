@@ -49,6 +49,16 @@ pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> 
         .hint("`quorate explain` lists all codes"))
 }
 
+/// All codes that the command takes.
+pub(super) fn codes() -> Vec<String> {
+    let mistakes = Code::ALL.iter().map(ToString::to_string);
+    let refusals = RefusalCode::ALL.iter().map(ToString::to_string);
+    mistakes
+        .chain(refusals)
+        .chain(Found::ALL.iter().map(ToString::to_string))
+        .collect()
+}
+
 fn list(console: &mut Console) -> Result<(), Failure> {
     let mut mistakes = Table::new(["CODE", "MISTAKE IN THE CLUSTER FILE"]);
     for code in Code::ALL {

@@ -54,7 +54,7 @@ pub(super) struct GoalArgument {
     #[arg(long)]
     renew_certs: bool,
     /// Renew the certificates of a node if one of them expires within this many days. Default: 90.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", value_parser = crate::args::days)]
     expiring_within: Option<u32>,
     /// Run --command on nodes, --reboot them, or both, as `quorate maintain` and `quorate reboot` do.
     #[arg(long)]

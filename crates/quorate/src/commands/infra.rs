@@ -86,7 +86,7 @@ pub struct ApplyArguments {
     #[command(flatten)]
     file: FileArgument,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     output: OutputArgument,
@@ -151,7 +151,7 @@ async fn plan(
             .write(out)?;
             console.say(format!(
                 "Saved. Next: `quorate infra apply {}`",
-                out.display()
+                crate::show::path_word(out)
             ));
         }
     }
@@ -245,7 +245,7 @@ async fn apply(
     }
     console.say(format!(
         "Next: `quorate plan -f {}` shows the changes to the cluster",
-        configured.path.display()
+        crate::show::path_word(&configured.path)
     ));
     Ok(())
 }

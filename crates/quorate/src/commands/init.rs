@@ -1,5 +1,7 @@
 //! `quorate init`: writes a new cluster file with comments, and changes nothing else.
 
+mod hosts;
+
 use std::{
     fs::OpenOptions,
     io::Write as _,
@@ -10,7 +12,12 @@ use clap::{Args, ValueEnum};
 use quorate_bundle::Bundle;
 use quorate_plan::{ClusterName, spec};
 
-use crate::{console::Console, exit::Exit, failure::Failure, show::counted};
+use crate::{
+    console::Console,
+    exit::Exit,
+    failure::Failure,
+    show::{counted, path_word},
+};
 
 /// The Kubernetes version of a cluster with a bundle: the one that `quorate bundle` makes by default.
 pub(super) const BUNDLED: &str = "1.35.4";
@@ -34,10 +41,12 @@ network:
 Examples:
   quorate init                                     three control-plane nodes on local hosts
   quorate init --name prod --provider ssh prod.yaml
+  quorate init --name prod --endpoint api.example.org --shared-address 10.0.0.9 \\
+    --control-plane-node 10.0.0.11,10.0.0.12,10.0.0.13 --worker 10.0.0.21 prod.yaml
   quorate init --name prod --provider terraform prod.yaml
   quorate init --control-plane-nodes 5 --workers 3 lab.yaml")]
 pub struct Arguments {
-    /// The file to write.
+    /// The file to write, or `-` for standard output.
     #[arg(value_name = "FILE", default_value = "cluster.yaml")]
     file: PathBuf,
     /// The cluster's name.
@@ -47,7 +56,7 @@ pub struct Arguments {
     #[arg(
         id = "masters",
         long = "control-plane-nodes",
-        visible_alias = "masters",
+        alias = "masters",
         value_name = "N",
         default_value_t = CONTROL_PLANE_NODES
     )]
@@ -55,9 +64,11 @@ pub struct Arguments {
     /// Number of workers.
     #[arg(long, value_name = "N", default_value_t = WORKERS)]
     workers: u8,
-    /// Where the hosts come from.
-    #[arg(long, value_enum, default_value_t)]
-    provider: ProviderChoice,
+    /// Where the hosts come from. Default: ssh with --control-plane-node, otherwise local.
+    #[arg(long, value_enum)]
+    provider: Option<ProviderChoice>,
+    #[command(flatten)]
+    hosts: hosts::HostArguments,
     /// Kubernetes version. Default: 1.36.8 with official components, that of `--bundle`, otherwise 1.35.4.
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
@@ -70,10 +81,9 @@ pub struct Arguments {
 }
 
 /// Where the hosts come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ProviderChoice {
     /// Local hosts, created on this machine.
-    #[default]
     Local,
     /// Existing hosts.
     Ssh,
@@ -88,7 +98,17 @@ enum ProviderChoice {
 pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
     let shown = arguments.file.display();
     let counts = (arguments.control_plane_nodes, arguments.workers);
-    let checked = match arguments.provider {
+    let has_addresses = arguments.hosts.are_given();
+    let provider = match (arguments.provider, has_addresses) {
+        (None | Some(ProviderChoice::Ssh), true) => ProviderChoice::Ssh,
+        (Some(_), true) => {
+            return Err(
+                Failure::usage("only existing hosts have addresses").hint("leave out --provider")
+            );
+        }
+        (chosen, false) => chosen.unwrap_or(ProviderChoice::Local),
+    };
+    let checked = match provider {
         ProviderChoice::Terraform if counts != (CONTROL_PLANE_NODES, WORKERS) => {
             return Err(Failure::usage("with Terraform, the cluster file has no number of nodes")
                 .hint("leave out --control-plane-nodes and --workers, and set the numbers in the Terraform configuration"));
@@ -97,33 +117,38 @@ pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> 
         ProviderChoice::Terraform => ProviderChoice::Ssh,
         other @ (ProviderChoice::Local | ProviderChoice::Ssh) => other,
     };
-    if let Err(found) = spec::parse(&text(arguments, checked)?, &shown.to_string()) {
-        let first = found.first().map_or("", |one| one.message.as_str());
-        return Err(Failure::usage(format!(
-            "these options give no valid cluster file: {first}"
-        )));
+    let (spec, _) =
+        spec::parse(&text(arguments, checked)?, &shown.to_string()).map_err(|found| {
+            let first = found.first().map_or("", |one| one.message.as_str());
+            Failure::usage(format!("these options give no valid cluster file: {first}"))
+        })?;
+    let text = text(arguments, provider)?;
+    if arguments.file == Path::new("-") {
+        return console.data(&text);
     }
-    write(
-        &arguments.file,
-        &text(arguments, arguments.provider)?,
-        arguments.force,
-    )?;
-    let nodes = format!(
-        "{} and {}",
-        counted(arguments.control_plane_nodes.into(), "control-plane node"),
-        counted(arguments.workers.into(), "worker")
-    );
-    match arguments.provider {
-        ProviderChoice::Local => console.say(format!("Wrote `{shown}`: {nodes}.")),
-        ProviderChoice::Ssh => {
-            console.say(format!("Wrote `{shown}`: {nodes}."));
-            console.say("Replace the example addresses with those of your hosts.");
-        }
-        ProviderChoice::Terraform => console.say(format!(
+    write(&arguments.file, &text, arguments.force)?;
+    console.say(match provider {
+        ProviderChoice::Local | ProviderChoice::Ssh => format!(
+            "Wrote `{shown}`: {} and {}.",
+            counted(spec.control_plane.len(), "control-plane node"),
+            counted(spec.workers.len(), "worker")
+        ),
+        ProviderChoice::Terraform => format!(
             "Wrote `{shown}`. Hosts and endpoint come from the Terraform configuration in the same folder."
-        )),
+        ),
+    });
+    if provider == ProviderChoice::Ssh && !has_addresses {
+        console.say("Replace the example addresses with those of your hosts.");
     }
-    console.say(format!("Next: `quorate plan -f {shown}`"));
+    let next = match provider {
+        ProviderChoice::Local => "plan",
+        ProviderChoice::Ssh => "trust",
+        ProviderChoice::Terraform => "infra plan",
+    };
+    console.say(format!(
+        "Next: `quorate {next} -f {}`",
+        path_word(&arguments.file)
+    ));
     Ok(())
 }
 
@@ -183,7 +208,7 @@ kubernetes: {kubernetes}          # exact; docs/platforms.md has the supported v
 endpoint:
   host: api.{name}.internal
   port: 6443
-  balancer: {{ on: controlPlane }}   # the control-plane nodes share an address, which survives the loss of any one
+  balancer: {{ \"on\": controlPlane }}   # the control-plane nodes share an address, which survives the loss of any one
 
 controlPlane: {{ count: {control_plane_nodes} }}     # 3 survive the loss of one, 5 of two
 workers: {{ count: {workers} }}
@@ -193,44 +218,7 @@ workers: {{ count: {workers} }}
 provider: {{ kind: local, subnet: 10.177.64.0/24 }}
 "
         ),
-        ProviderChoice::Ssh => {
-            let group = |prefix: &str, first: u32, n: u8| -> String {
-                (1..)
-                    .zip(0..n)
-                    .map(|(i, _)| {
-                        format!(
-                            "  - {{ name: {prefix}-{i}, address: 192.0.2.{} }}\n",
-                            first + i
-                        )
-                    })
-                    .collect()
-            };
-            let workers = match workers {
-                0 => "workers: { hosts: [] }\n".to_owned(),
-                n => format!("workers:\n  hosts:\n{}", group("w", 100, *n)),
-            };
-            format!(
-                "\
-# The name of the API, in every certificate and kubeconfig, for as long as the cluster lives: a DNS name that you own,
-# pointing to the address below. It has to resolve before you apply; `hostsFile: managed` writes it into /etc/hosts instead.
-endpoint:
-  host: api.{name}.example.org
-  port: 6443
-  # An unused address in the control-plane nodes' network. It moves to another node when its holder fails.
-  # Most clouds do not let an address move: use their TCP load balancer there, with {{ kind: external }}.
-  balancer: {{ on: controlPlane, address: 192.0.2.9 }}
-
-# Use the addresses at which the hosts reach each other. 3 control-plane nodes survive the loss of one, 5 of two.
-controlPlane:
-  hosts:
-{}{workers}
-{NETWORK}
-# SSH access to the hosts; each host may override it with the same keys.
-provider: {{ kind: ssh, user: root, port: 22 }}
-",
-                group("cp", 10, *control_plane_nodes)
-            )
-        }
+        ProviderChoice::Ssh => arguments.hosts.text(name, *control_plane_nodes, *workers, NETWORK),
         ProviderChoice::Terraform => format!(
             "\
 {NETWORK}

@@ -109,7 +109,7 @@ pub(super) async fn fetch(cluster: &ClusterFile) -> Result<Zeroizing<String>, Fa
     failure.causes = causes;
     Err(failure.hint(format!(
         "`quorate status -f {}` shows the cluster's health",
-        cluster.path.display()
+        crate::show::path_word(&cluster.path)
     )))
 }
 

@@ -45,7 +45,7 @@ pub enum Command {
     /// Block traffic between a host and all others, or between two hosts.
     Cut(CutArguments),
     /// Restore blocked traffic: everywhere, of one host, or between two hosts.
-    #[command(name = "heal", visible_alias = "mend")]
+    #[command(name = "heal", alias = "mend")]
     Heal(HealArguments),
     /// Destroy one host or all hosts of a cluster, with their disks. Also cleans up partly created or partly removed hosts.
     ///
@@ -114,7 +114,7 @@ pub struct DestroyArguments {
     #[command(flatten)]
     file: FileArgument,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

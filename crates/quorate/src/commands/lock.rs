@@ -59,7 +59,7 @@ pub struct BreakArguments {
     #[command(flatten)]
     file: FileArgument,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

@@ -45,5 +45,6 @@ mod take;
 pub mod trust;
 pub mod tune;
 pub mod upgrade;
+pub mod validate;
 mod verb;
 pub mod version;

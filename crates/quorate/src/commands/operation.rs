@@ -19,7 +19,7 @@ use super::{
         recipients::{self, Access},
     },
     bundle::check_components,
-    plan::{refused, say_changes_here, say_notes, say_rest},
+    plan::{ONLY_PENDING, pending, refused, say_changes_here, say_notes, say_rest},
 };
 use crate::{
     cluster::ClusterFile,
@@ -83,7 +83,10 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     let (mut seen, may_improve) = match ending {
         Ending::NothingToDo(planned) => {
             prefix = format!("{}: ", name(intent, console));
-            console.say(format!("{prefix}nothing to do"));
+            match pending(intent, &planned.seen).is_empty() {
+                true => console.say(format!("{prefix}nothing to do")),
+                false => console.say(format!("{prefix}{ONLY_PENDING}")),
+            }
             // Not interruptible: some hosts would keep the lock.
             let released = fence::release_left_over(world, &planned.seen, intent).await;
             (planned.seen, planned.waited || released)
@@ -184,6 +187,9 @@ fn say_health(
     seen: &Observation,
     console: &mut Console,
 ) -> Result<(), Failure> {
+    for line in pending(intent, seen) {
+        console.warn(line);
+    }
     if let Some(access) = Access::of(cluster, seen) {
         access.warn(cluster, console);
     }
@@ -231,6 +237,9 @@ impl<R: Reach> Frontend for Terminal<'_, R> {
         }
         say_rest(planning, console);
         if let Some(failure) = refused(planning) {
+            for line in pending(intent, seen) {
+                console.say(line);
+            }
             cluster.hint_at_trust(seen, console);
             hint_at_lost_hosts(intent, planned, console);
             return Err(failure);
@@ -341,7 +350,7 @@ fn completed(ran: &Ran, cluster: &ClusterFile, console: &mut Console) -> Result<
             console.ask(show::refusal::all(refusals, console.paint_err()));
             return Err(Failure::silent(Exit::Refused).hint(format!(
                 "completed steps are kept; `quorate status -f {}` shows the cluster",
-                cluster.path.display()
+                crate::show::path_word(&cluster.path)
             )));
         }
         Verdict::Failed { step, error } => Failure::new(

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_exec::operation::Planned;
 use quorate_plan::{
-    Ensure, Goal, InfraState, Intent, Observation, Plan, Planning, interruption::Expected,
+    Ensure, Goal, InfraState, Intent, Observation, Plan, Planning, Refusal, interruption::Expected,
     planner::route::Route, refusal::RefusalCode,
 };
 use serde::Serialize;
@@ -40,10 +40,25 @@ pub struct Arguments {
     how: How,
     #[command(flatten)]
     accept: AcceptArgument,
+    /// End with exit code 7 if the cluster differs from its file, also in what `tune` or `upgrade` would change.
+    #[arg(long)]
+    detailed_exitcode: bool,
+}
+
+impl Arguments {
+    /// Those of `apply --plan-only`.
+    pub(super) fn of(file: FileArgument, accept: AcceptArgument) -> Self {
+        Self {
+            file,
+            accept,
+            how: How::default(),
+            detailed_exitcode: false,
+        }
+    }
 }
 
 /// How a plan is written.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct How {
     #[command(flatten)]
     pub(super) output: OutputArgument,
@@ -62,6 +77,9 @@ struct Object<'a> {
     /// The expected interruptions of each stage of a conversion.
     #[serde(skip_serializing_if = "Option::is_none")]
     expected: Option<Vec<Expected>>,
+    /// What other commands have to change.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pending: &'a [String],
     /// All steps of an upgrade. The plan is that of the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     route: Option<serde_json::Value>,
@@ -83,7 +101,7 @@ pub async fn run(
     crate::known::add_removed_workers(&cluster, &mut intent)?;
     let world = reach.world(&cluster, &intent).await?;
     let planned = by_default::plan(&mut cluster, &mut intent, &world, true, console).await?;
-    show(
+    let shown = show(
         &cluster,
         &intent,
         &planned,
@@ -92,7 +110,31 @@ pub async fn run(
         console,
         reach,
     )
-    .await
+    .await;
+    let Planned { seen, planning, .. } = &planned;
+    let differs = match &shown {
+        Ok(()) => !planning.plan.is_empty() || !pending(&intent, seen).is_empty(),
+        // `apply` refuses a later version.
+        Err(_) => {
+            matches!(&planning.refused[..], [Refusal::Unchangeable { wanted, .. }] if *wanted == intent.spec.kubernetes)
+                && show::pending::version(&intent.spec, seen).is_some()
+        }
+    };
+    match arguments.detailed_exitcode && differs {
+        true => Err(Failure::silent(Exit::Pending)),
+        false => shown,
+    }
+}
+
+/// The result of an `apply` without steps, while other commands have something to do.
+pub(super) const ONLY_PENDING: &str = "differs from its file, but `apply` restarts nothing";
+
+/// What `apply` leaves to other commands.
+pub(super) fn pending(intent: &Intent, seen: &Observation) -> Vec<String> {
+    match intent.goal == Goal::Converge {
+        true => show::pending::all(&intent.spec, seen),
+        false => Vec::new(),
+    }
 }
 
 /// Prints a plan, and saves it on request.
@@ -108,12 +150,14 @@ pub(super) async fn show(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    let pending = pending(intent, seen);
     match how.output.output {
         Output::Json => console.data(&json::text(
             "Plan",
             &Object {
                 cluster: intent.spec.name.to_string(),
                 planning,
+                pending: &pending,
                 route: route.map(|route| show::route::json(&intent.spec, route)),
                 expected: show::plan::expected(&planning.plan, &intent.goal, seen),
             },
@@ -125,8 +169,13 @@ pub(super) async fn show(
                 && planning.waiting.is_empty();
             let text = if nothing {
                 format!(
-                    "{}: nothing to do\n",
-                    paint.paint(Style::Bold, &intent.spec.name)
+                    "{}: {}\n",
+                    paint.paint(Style::Bold, &intent.spec.name),
+                    if pending.is_empty() {
+                        "nothing to do"
+                    } else {
+                        ONLY_PENDING
+                    }
                 )
             } else if planning.plan.is_empty() {
                 String::new()
@@ -143,9 +192,7 @@ pub(super) async fn show(
     }
     say_changes_here(&planning.plan, cluster, console, reach).await?;
     say_notes(&planning.plan, intent, seen, console);
-    if intent.goal == quorate_plan::Goal::Converge
-        && let Some(line) = show::settings::pending(&intent.spec, seen)
-    {
+    for line in pending {
         console.say(line);
     }
     say_rest(planning, console);
@@ -155,10 +202,13 @@ pub(super) async fn show(
     }
     if let Some(out) = &how.out {
         if planning.plan.is_empty() {
-            console.warn("nothing to do: no plan was saved");
+            console.warn("the plan has no steps, so it was not saved");
         } else {
             SavedPlan::new(cluster, intent, &planning.plan).write(out)?;
-            console.say(format!("Saved. Next: `quorate apply {}`", out.display()));
+            console.say(format!(
+                "Saved. Next: `quorate apply {}`",
+                crate::show::path_word(out)
+            ));
         }
     }
     Ok(())

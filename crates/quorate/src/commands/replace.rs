@@ -76,7 +76,7 @@ pub async fn run(
             .because(escape::text(&missing.to_string()))
             .hint(format!(
                 "`quorate status -f {}` shows which hosts respond",
-                cluster.path.display()
+                crate::show::path_word(&cluster.path)
             ))
         })?;
     verb::run(verb, &cluster, &intent, &world, console, reach).await

@@ -77,7 +77,7 @@ pub(super) async fn take(
     let mut cluster = reach.cluster_file(&arguments.file.file, console)?;
     cluster.backup = arguments.backup.place()?;
     if cluster.backup != BackupPlace::default() && !arguments.goal.takes_backup() {
-        let message = "--backup and --backup-recipient need --convert or --upgrade";
+        let message = "--dir and --recipient need --convert or --upgrade";
         return Err(Failure::usage(message));
     }
     cluster.say_warnings(console);
@@ -161,7 +161,7 @@ pub(super) async fn take(
                 console.say(format!(
                     "Lock taken for {}, token {fence}. Next: `quorate step next {}`",
                     counted(taken.steps, "step"),
-                    arguments.out.display()
+                    crate::show::path_word(&arguments.out)
                 ));
                 Ok(())
             }

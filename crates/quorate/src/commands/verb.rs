@@ -22,12 +22,12 @@ pub(super) struct VerbArguments {
     #[command(flatten)]
     pub(super) file: FileArgument,
     /// Show the plan and change nothing.
-    #[arg(short = 'n', long)]
+    #[arg(short = 'n', long, alias = "dry-run")]
     pub(super) plan_only: bool,
     #[command(flatten)]
     pub(super) how: How,
     /// Do not ask for confirmation.
-    #[arg(long, conflicts_with = "plan_only")]
+    #[arg(short, long, conflicts_with = "plan_only")]
     pub(super) yes: bool,
     #[command(flatten)]
     pub(super) accept: AcceptArgument,

@@ -10,7 +10,9 @@ pub fn reference() -> String {
     let schema = spec::schema();
     let mut out = String::from(
         "# The cluster file\n\nOne YAML document. Unknown keys, wrong types and impossible combinations are reported with line and column, all at once. \
-         `quorate schema` prints a JSON Schema of it; `quorate init` writes a file to start from.\n\n\
+         `quorate schema` prints a JSON Schema of it; `quorate init` writes a file to start from, and `quorate validate` checks one.\n\n\
+         Values may have their usual spellings: `v1.36.8`, `yes` and `no`, words in any letter case, numbers in quotes, a time with its unit (`12h`, \
+         `500ms`), and `8Gi` for etcd's `quota-backend-bytes`. A list may be one item, or one text with commas. The schema has only the forms below.\n\n\
          ```yaml\napiVersion: quorate/v1\nname: demo\nkubernetes: 1.35.4\nendpoint: { host: api.demo.internal, port: 6443, balancer: { kind: quorate, on: hosts, count: 1 } }\n\
          controlPlane: { count: 3 }\nworkers: { count: 1 }\nnetwork: { cni: flannel, pods: 10.244.0.0/16, services: 10.96.0.0/12 }\nprovider: { kind: local }\n```\n\n\
          With `count`, hosts are named cp-1, cp-2, … (control-plane nodes), w-1, … (workers) and lb-1, … (load balancers). Their addresses in the \

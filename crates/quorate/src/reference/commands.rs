@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use clap::{Command, CommandFactory as _};
+use clap::Command;
 
-use crate::args::Cli;
+use crate::cli::Cli;
 
 /// The heading of the global options, which clap prints last.
 const GLOBAL_OPTIONS: &str = "\nGlobal options:\n";
@@ -15,7 +15,7 @@ pub fn reference() -> String {
         "# Commands\n\nThe help of every command, as `quorate COMMAND --help` prints it. The global options are listed once, under `quorate`: \
          every command takes them. Data goes to stdout, everything else to stderr; see [exit codes](exit-codes.md).\n",
     );
-    let mut root = Cli::command().term_width(100);
+    let mut root = Cli::tree().term_width(100);
     root.build();
     let help = root.render_long_help().to_string();
     section(&mut out, "quorate", &help);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, path::Path};
 
 use quorate_base::escape;
 use quorate_plan::{
-    Goal, Intent, Missing, NodeName, Observation, Quorum, Spec,
+    Intent, Missing, NodeName, Observation, Quorum, Spec,
     assessment::{Assessment, Health, Support},
     observation::EtcdView,
     spec::{BalancerSpec, Role},
@@ -112,7 +112,7 @@ pub fn verdict(
         out += &format!("  etcd: {}, {healthy} healthy\n", counted(voters, "voter"));
     }
     out += &timers(&intent.spec, seen);
-    if let Some(line) = super::settings::pending(&intent.spec, seen) {
+    if let Some(line) = super::pending::settings(&intent.spec, seen) {
         out += &format!("  {line}\n");
     }
     let because = match assessment.weakest_role() {
@@ -205,16 +205,10 @@ fn timers(spec: &Spec, seen: &Observation) -> String {
         return String::new();
     }
     let current: Vec<String> = current.iter().map(EtcdTimers::to_string).collect();
-    let advice = match Goal::tune(spec, seen) {
-        Ok(Goal::Tune { flags })
-            if manifests()
-                .flatten()
-                .all(|(pod, manifest)| flags.hold_for(pod, manifest)) =>
-        {
-            ""
-        }
-        Ok(_) => "\n  the cluster file asks for other timers: `quorate tune` applies them",
-        Err(_) => "; `auto` has no measurement of all members yet",
+    let advice = match super::pending::timers(spec, seen) {
+        Ok(None) => String::new(),
+        Ok(Some(line)) => format!("\n  {line}"),
+        Err(_) => "; `auto` has no measurement of all members yet".to_owned(),
     };
     format!("  etcd timers: {}{advice}\n", current.join(" and "))
 }

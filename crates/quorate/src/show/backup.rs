@@ -57,7 +57,7 @@ pub fn kept_nodes(file: &Path, spec: &Spec, seen: &Observation) -> Vec<String> {
     let warning = |node: &&NodeName| {
         let remove = format!(
             "`quorate remove {node} --accept worker-may-run={node} -f {}`",
-            file.display()
+            crate::show::path_word(file)
         );
         match (spec.machine(node), seen.host(node)) {
             (None, _) => format!(

@@ -9,7 +9,7 @@ use super::duration;
 /// The status after an operation whose goal is not the cluster of the file, but a state on the way there or back. `None`: the goal is the
 /// cluster of the file.
 pub fn status(file: &Path, intent: &Intent, seen: &Observation) -> Option<String> {
-    let file = file.display();
+    let file = super::path_word(file);
     let next = format!(
         "`quorate convert -f {file}` continues, `quorate convert -f {file} --undo` rolls it back"
     );

@@ -1,11 +1,45 @@
-//! Whether the nodes have the arguments and files of the cluster file.
+//! Differences from the cluster file that `apply` leaves to other commands, because they restart something. Start at [`all`].
 
 use std::collections::BTreeSet;
 
-use quorate_plan::{Observation, Spec, state};
+use quorate_plan::{Goal, Missing, Observation, Spec, state, version::Version};
 
-/// A line about what `tune` would change. Nodes that are not in the cluster or were not observed are left out.
-pub fn pending(spec: &Spec, seen: &Observation) -> Option<String> {
+/// A line for each difference, with its command.
+pub fn all(spec: &Spec, seen: &Observation) -> Vec<String> {
+    let timers = timers(spec, seen).ok().flatten().map(str::to_owned);
+    [version(spec, seen), settings(spec, seen), timers]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// A line about what `upgrade` would change.
+pub fn version(spec: &Spec, seen: &Observation) -> Option<String> {
+    let running = &seen.api().ok()??.kubeadm.get().ok()?.as_ref()?.kubernetes;
+    let (running, wanted) = (Version::parse(running)?, Version::parse(&spec.kubernetes)?);
+    (running < wanted).then(|| format!("the cluster file has Kubernetes {wanted} instead of {running}: `quorate upgrade` installs it"))
+}
+
+/// A line if `tune` would change timers.
+///
+/// # Errors
+/// If they depend on a measurement that is missing.
+pub fn timers(spec: &Spec, seen: &Observation) -> Result<Option<&'static str>, Missing> {
+    let Goal::Tune { flags } = Goal::tune(spec, seen)? else {
+        return Ok(None);
+    };
+    let manifests = spec
+        .control_plane
+        .keys()
+        .filter_map(|node| seen.host(node).ok()?.manifests.get().ok());
+    let differ = manifests
+        .flatten()
+        .any(|(pod, manifest)| !flags.hold_for(pod, manifest));
+    Ok(differ.then_some("the cluster file asks for other timers: `quorate tune` applies them"))
+}
+
+/// A line about the arguments and files that `tune` would change. Nodes that are not in the cluster or were not observed are left out.
+pub fn settings(spec: &Spec, seen: &Observation) -> Option<String> {
     let (mut parts, mut nodes) = (BTreeSet::new(), Vec::new());
     for tuned in state::Tuned::all(spec, &Default::default()) {
         let Ok(facts) = seen.host(&tuned.node.name) else {

@@ -62,17 +62,7 @@ fn next(next: &Next, file: &Path) -> String {
     match next {
         Next::Manual(step) => step.clone(),
         Next::Command(command) if command.starts_with("quorate explain ") => command.clone(),
-        Next::Command(command) => format!("{command} -f {}", shell_word(&file.to_string_lossy())),
-    }
-}
-
-pub(crate) fn shell_word(text: &str) -> String {
-    match text
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "/._-+@:,".contains(c))
-    {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+        Next::Command(command) => format!("{command} -f {}", super::path_word(file)),
     }
 }
 

@@ -2,7 +2,7 @@
 //! the earlier release.
 
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
-use quorate::{args::Cli, exit::Exit};
+use quorate::{cli::Cli, exit::Exit};
 use quorate_plan::{diagnostic::Code, refusal::RefusalCode, spec};
 use serde_json::Value;
 

@@ -243,7 +243,10 @@ impl Stage {
     pub fn with_balancer_host(&self, file: &str) -> Result<()> {
         let file = self.directory.join(file);
         let text = fs::read_to_string(&file)?;
-        let text = text.replace("{ on: controlPlane }", "{ on: hosts, count: 1 }");
+        // Earlier releases do not quote the key.
+        let text = text
+            .replace("{ \"on\":", "{ on:")
+            .replace("{ on: controlPlane }", "{ on: hosts, count: 1 }");
         Ok(fs::write(file, text)?)
     }
 

@@ -22,7 +22,7 @@ pub(in crate::commands) fn write(path: &Path, backup: &BackupDescription) -> Fai
     }
     let trust = match backup.layout.as_ref().is_some_and(|layout| layout.is_local) {
         true => String::new(),
-        false => format!(", run `quorate trust -f {shown}`"),
+        false => format!(", run `quorate trust -f {}`", crate::show::path_word(path)),
     };
     Failure::usage(format!("there was no cluster file, so Quorate wrote `{shown}` from the backup; nothing is restored yet"))
   .hint(format!("check its REVIEW comments{trust}, and run this command again"))
@@ -161,7 +161,7 @@ fn endpoint(backup: &BackupDescription, layout: &Layout, first: Option<IpAddr>) 
         .filter(|_| host.is_empty())
         .map_or(host.to_owned(), |own| own.to_string());
     let balancer = match (layout.shared_address, layout.hosts_file) {
-  (Some(address), _) => format!("balancer: {{ on: controlPlane, address: {address} }}"),
+  (Some(address), _) => format!("balancer: {{ \"on\": controlPlane, address: {address} }}"),
   (None, Some(address)) => format!("# REVIEW: the names of all load balancer hosts.\n  balancer: {{ hosts: [{{ name: lb-1, address: {address} }}] }}"),
   (None, None) => "# REVIEW: with `external`, you add new hosts to the load balancer yourself.\n  balancer: { kind: external }".into(),
  };

@@ -198,7 +198,7 @@ impl Access {
         if self.opens_here == Some(false) && cluster.file_recipients().is_empty() {
             console.warn(format!(
     "this machine cannot open the scheduled backups, which are encrypted for {}. If that key is lost, so are they: run `quorate backup schedule --own-key -f {}`. If it is kept elsewhere, name it in `backups.recipients`",
-    escape::line(&self.recipients.join(", ")), cluster.path.display()));
+    escape::line(&self.recipients.join(", ")), crate::show::path_word(&cluster.path)));
         }
     }
 }

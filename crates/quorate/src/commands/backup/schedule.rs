@@ -59,8 +59,9 @@ impl Arguments {
 }
 
 fn hours(text: &str) -> Result<u8, &'static str> {
-    let hours = text.strip_suffix('h').unwrap_or(text).parse().ok();
+    let hours = quorate_base::duration::count(text, std::time::Duration::from_secs(3600));
     hours
+        .and_then(|hours| u8::try_from(hours).ok())
         .filter(|hours| BackupSchedule::is_interval(*hours))
         .ok_or("expected 1h, 2h, 3h, 4h, 6h, 8h, 12h or 24h")
 }

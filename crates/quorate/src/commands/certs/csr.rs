@@ -141,7 +141,7 @@ pub(super) async fn run(
         .collect();
     console.say(format!(
         "Save the certificate for each NAME.csr beside it as NAME.crt. Next: `quorate certs renew{named} --signed {shown} -f {}`",
-        cluster.path.display()
+        crate::show::path_word(&cluster.path)
     ));
     Ok(())
 }
