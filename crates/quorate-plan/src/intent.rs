@@ -326,6 +326,38 @@ pub struct HostCommand {
     pub timeout_s: u64,
 }
 
+impl HostCommand {
+    /// Checks that the words name a program. Hosts pass them to `env`, which takes leading words with `=` for variables, and succeeds if no other follows.
+    ///
+    /// # Errors
+    /// Why they do not, and what to write instead.
+    pub fn check(words: &[String]) -> Result<(), String> {
+        let is_variable = |word: &&String| {
+            word.split_once('=').is_some_and(|(name, _)| {
+                name.bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            })
+        };
+        let is_program = |word: &String| {
+            !["", "-"].contains(&word.as_str())
+                && !word.contains('=')
+                && (word.starts_with('/') || !word.contains(char::is_whitespace))
+        };
+        if words
+            .iter()
+            .find(|word| !is_variable(word))
+            .is_some_and(is_program)
+        {
+            return Ok(());
+        }
+        let script = escape::shell_word(&words.join(" "));
+        Err(format!(
+            "the command does not begin with a program, and no shell splits it\nhint: write each word as an argument, or run `sh -c {}`",
+            escape::line(&script)
+        ))
+    }
+}
+
 impl fmt::Display for HostCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_plain = |word: &str| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_plan::{Goal, Permit, state};
+use quorate_plan::{Goal, Permit, intent::HostCommand, state};
 
 use super::{Act, TOOL_WITHIN, Work, required};
 use crate::{command::Command, durable, error::ActionError, facts::maintenance::COMPLETED};
@@ -18,6 +18,13 @@ impl Act for state::Maintained {
             required(self, permit)?;
         }
         let (command, begun) = (&self.command, work.paths.state(BEGUN));
+        // A saved plan or a lock may have a command that no command line has checked.
+        HostCommand::check(&command.words).map_err(|_| {
+            ActionError::new(
+                "the command does not begin with a program",
+                "the node stays drained: run `quorate maintain` with `sh -c` before the command",
+            )
+        })?;
         let rebooted = || {
             ActionError::new(
                 "the host went down while the command ran",

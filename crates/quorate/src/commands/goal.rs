@@ -218,6 +218,7 @@ impl GoalArgument {
         let Some(Words(words)) = &self.command else {
             return Ok(None);
         };
+        HostCommand::check(words).map_err(Failure::usage)?;
         let timeout_s = self
             .timeout_s
             .map_or_else(|| seconds(maintain::TIMEOUT), Ok);

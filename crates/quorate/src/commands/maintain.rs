@@ -57,6 +57,7 @@ pub async fn run(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let verb = &arguments.verb;
+    HostCommand::check(&arguments.command).map_err(Failure::usage)?;
     verb.check("maintain", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
     cluster.say_warnings(console);
@@ -79,4 +80,28 @@ pub async fn run(
     .map_err(|missing| Failure::new(Exit::Unknown, escape::text(&missing.to_string())))?;
     let intent = Intent { goal, ..intent };
     verb::run(verb, &cluster, &intent, &world, console, reach).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_is_quoted_as_for_ssh_is_refused() {
+        let check = |word: &str| HostCommand::check(&[word.to_owned()]);
+        for line in [
+            "touch /root/a=b",
+            "systemctl restart containerd",
+            "A=1 true",
+            "/sbin/sysctl -w a=1",
+        ] {
+            assert!(
+                check(line)
+                    .unwrap_err()
+                    .ends_with(&format!("`sh -c '{line}'`")),
+                "{line}"
+            );
+        }
+        check("/opt/my tools/run").unwrap();
+    }
 }
