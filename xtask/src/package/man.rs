@@ -67,13 +67,13 @@ impl<'a> Help<'a> {
         sentence.trim_end_matches('.').to_owned()
     }
 
+    /// The overview lists them under several headings. Options and arguments begin with a sign.
     fn commands(&self) -> impl Iterator<Item = &'a str> {
         self.lists
             .iter()
-            .filter(|(heading, _)| *heading == "Commands")
             .flat_map(|(_, lines)| lines)
             .filter_map(|line| Some(entry(line)?.0))
-            .filter(|command| *command != "help")
+            .filter(|term| *term != "help" && term.starts_with(char::is_alphabetic))
     }
 
     fn page(&self, path: &[&str]) -> String {
