@@ -53,20 +53,23 @@ fn the_unit_of_a_balancer() {
     assert!(text.contains("\nRuntimeDirectoryMode=0700\n"), "{text}");
 }
 
-/// Runs the commands of a story, and returns the story with the actual output. Lines that start with `# ` are comments.
+/// Runs the commands of a story, and returns the story with the actual output. Lines with `# ` before a command are comments.
 fn tell(story: &str, files: &Path) -> String {
     let directory = tempfile::tempdir().unwrap();
     for file in fs::read_dir(files).unwrap() {
         let file = file.unwrap();
         fs::copy(file.path(), directory.path().join(file.file_name())).unwrap();
     }
-    let mut out = String::new();
+    let (mut out, mut comments) = (String::new(), String::new());
     for line in story.lines() {
         if line.starts_with("# ") {
-            out += &format!("{line}\n");
-        } else if let Some(command) = line.strip_prefix("$ ") {
-            out += &format!("{line}\n{}\n", run(command, directory.path()));
+            comments += &format!("{line}\n");
+            continue;
         }
+        if let Some(command) = line.strip_prefix("$ ") {
+            out += &format!("{comments}{line}\n{}\n", run(command, directory.path()));
+        }
+        comments.clear();
     }
     out
 }
