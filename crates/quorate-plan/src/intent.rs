@@ -333,10 +333,8 @@ impl HostCommand {
     /// Why they do not, and what to write instead.
     pub fn check(words: &[String]) -> Result<(), String> {
         let is_variable = |word: &&String| {
-            word.split_once('=').is_some_and(|(name, _)| {
-                name.bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-            })
+            word.split_once('=')
+                .is_some_and(|(name, _)| !name.contains(|c: char| c == '/' || c.is_whitespace()))
         };
         let is_program = |word: &String| {
             !["", "-"].contains(&word.as_str())

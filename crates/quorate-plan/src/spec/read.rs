@@ -344,7 +344,7 @@ impl Read for At<bool> {
     }
 }
 
-/// One text stands for a list, with commas between its items.
+/// A list may also be one text, with commas between its items.
 impl Read for At<Vec<At<String>>> {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
         let span = node.span.clone();

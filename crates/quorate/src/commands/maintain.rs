@@ -103,5 +103,6 @@ mod tests {
             );
         }
         check("/opt/my tools/run").unwrap();
+        HostCommand::check(&["log.level=a b".into(), "true".into()]).unwrap();
     }
 }
