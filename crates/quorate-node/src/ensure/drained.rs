@@ -6,7 +6,9 @@ use quorate_kube::{Client, PatchKind};
 use quorate_plan::{NodeName, Permit, state};
 use serde_json::{Value, json};
 
-use super::{ANSWER_WITHIN, Act, Attempt, TOOL_WITHIN, Work, kubelet, network_pods, own_api};
+use super::{
+    ANSWER_WITHIN, Act, Attempt, TOOL_WITHIN, Work, controllers, kubelet, network_pods, own_api,
+};
 use crate::{
     error::ActionError,
     facts::{DRAINED, LISTS_WITHIN},
@@ -26,7 +28,11 @@ impl Act for state::Drained {
             read.map_err(|error| shown::line(&shown::chain(&error)))
         };
         let node = work.wait_for("the node", TOOL_WITHIN, read).await?;
-        alone(&self.node, &movable(&client, &self.node).await?)?;
+        let pods = movable(&client, &self.node).await?;
+        alone(&self.node, &pods)?;
+        if !pods.is_empty() {
+            controllers::lead(work, &client).await?;
+        }
         let (begun, done) = notes(&node);
         patch(&client, &self.node, true, Some(begun)).await?;
         work.retry("all pods to move", || async {

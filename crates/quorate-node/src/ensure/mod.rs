@@ -26,6 +26,7 @@ mod config_map;
 mod configuration;
 mod control_plane;
 mod control_plane_stopped;
+mod controllers;
 mod defragmented;
 mod dns_spread;
 mod drained;
