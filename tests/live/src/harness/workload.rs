@@ -123,7 +123,7 @@ while not os.path.exists("/run/through.stop"):
         told["longestGapMs"] = max(told["longestGapMs"], int((now - last) * 1000))
         last = now
     except Exception as error:
-        told["newFailed"].append(repr(error))
+        told["newFailed"].append(time.strftime("%T ") + repr(error))
     json.dump(told, open("/run/through.new", "w"))
     os.rename("/run/through.new", "/run/through.json")
     time.sleep(0.1)

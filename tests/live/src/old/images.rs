@@ -1,8 +1,8 @@
 //! Images that no bundle has: etcd 3.5, and the stand-in for kube-vip. Start at [`build`].
 
-use std::path::PathBuf;
+use std::{fs, path::PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use serde_json::json;
 
 use crate::harness::{
@@ -52,7 +52,14 @@ pub fn build() -> Result<()> {
             program("etcdctl", client)?,
         )?;
     }
-    compile("kube-vip", ".", program("kube-vip", "stand-in")?).map(drop)
+    let kube_vip = program("kube-vip", "stand-in")?;
+    // Go does not overwrite a file that it has not built.
+    let _there_is_none_yet = fs::remove_file(&kube_vip);
+    compile("kube-vip", ".", kube_vip.clone())?;
+    if let Some(real) = std::env::var_os("QUORATE_KUBE_VIP") {
+        fs::copy(real, kube_vip).context("failed to copy QUORATE_KUBE_VIP")?;
+    }
+    Ok(())
 }
 
 fn program(name: &str, version: &str) -> Result<PathBuf> {

@@ -1,4 +1,5 @@
-//! Kubernetes 1.31 with one control-plane node behind kube-vip, whose certificates have expired. The pod runs `tests/live/kube-vip`.
+//! Kubernetes 1.31 with one control-plane node behind kube-vip, whose certificates have expired. The pod runs the program that
+//! `QUORATE_KUBE_VIP` names, or else `tests/live/kube-vip`.
 
 use std::time::Duration;
 
@@ -136,6 +137,9 @@ spec:
     env:
     - {{ name: address, value: {ADDRESS} }}
     - {{ name: vip_interface, value: $(ip -o route get {ADDRESS} | cut -d' ' -f3) }}
+    - {{ name: port, value: "6443" }}
+    - {{ name: vip_subnet, value: "32" }}
+    - {{ name: cp_namespace, value: kube-system }}
     - {{ name: vip_nodename, value: {FIRST_NODE} }}
     - {{ name: cp_enable, value: "true" }}
     - {{ name: vip_arp, value: "true" }}
@@ -209,6 +213,7 @@ fn check_workload(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
     let gap_ms = counts()?["longestGapMs"]
         .as_u64()
         .context("it has measured")?;
+    stage.say(&format!("failed connections: {}", counts()?["newFailed"]));
     // A request to a pod that was just evicted may time out.
     stage.check(&format!("its longest gap is {gap_ms} ms"), gap_ms < 15_000);
     Ok(())
