@@ -1,4 +1,6 @@
-//! Links the release build of the `quorate` binary statically, because it is copied to hosts with other C libraries.
+//! Finds the commit, and sets `cfg(linux)` if the parts that need Linux are included.
+//!
+//! Also links the release build of the `quorate` binary statically, because it is copied to hosts with other C libraries.
 //!
 //! The usual way is `-C target-feature=+crt-static`, but a package cannot set that flag for `cargo install`. This script gives the linker the same
 //! input: it adds `-static-pie`, and a search directory in which each shared library of the C runtime is a linker script that names the archives.
@@ -33,6 +35,14 @@ const PROBE: &str = r#"fn main() {
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-check-cfg=cfg(linux)");
+    if variable("CARGO_CFG_TARGET_OS") == "linux" && env::var_os("CARGO_FEATURE_LINUX").is_some() {
+        println!("cargo::rustc-cfg=linux");
+    }
+    println!(
+        "cargo::rustc-env=QUORATE_COMMIT={}",
+        commit().unwrap_or_default()
+    );
     let is_static = variable("CARGO_CFG_TARGET_FEATURE")
         .split(',')
         .any(|feature| feature == "crt-static");
@@ -66,6 +76,43 @@ fn main() -> io::Result<()> {
         println!("cargo::rustc-link-arg-bin=quorate={argument}");
     }
     Ok(())
+}
+
+/// `None` for a debug build, which would otherwise be repeated after each commit, and for sources that are not in their own repository.
+fn commit() -> Option<String> {
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").args(arguments).output().ok()?;
+        let text = String::from_utf8(output.stdout).ok()?;
+        output.status.success().then(|| text.trim().to_owned())
+    };
+    if variable("PROFILE") != "release"
+        || git(&["rev-parse", "--show-prefix"])? != "crates/quorate/"
+    {
+        return None;
+    }
+    let sources = [
+        "..",
+        "../../Cargo.lock",
+        "../../bundle",
+        "../../docs/runbooks",
+    ];
+    let moves = ["HEAD", "logs/HEAD"].map(|file| git(&["rev-parse", "--git-path", file]));
+    for path in moves.iter().flatten().map(String::as_str).chain(sources) {
+        // A missing file would repeat the build every time.
+        if Path::new(path).exists() {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    let changes = git(&[
+        &["--no-optional-locks", "status", "--porcelain", "--"][..],
+        &sources,
+    ]
+    .concat())?;
+    let dirty = if changes.is_empty() { "" } else { "-dirty" };
+    Some(format!(
+        "{}{dirty}",
+        git(&["rev-parse", "HEAD"])?.get(..12)?
+    ))
 }
 
 fn is_native() -> bool {

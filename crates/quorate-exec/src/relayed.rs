@@ -71,6 +71,8 @@ pub struct Asked {
     pub step: Step,
     /// The current differences from the end state, as far as the observation shows them.
     pub differences: Vec<Difference>,
+    /// Hash of the binary that has to execute the request there.
+    pub binary: String,
     /// The request, without the observations of the round.
     pub relayed: RelayedRequest,
 }
@@ -129,6 +131,7 @@ pub async fn next<H: Hosts, I: Infra>(
         let (ticket, sealed) = ticket.map_err(|error| verdict(&step, error))?;
         asked.push(Asked {
             differences: open(&step, seen),
+            binary: intent.binary_for(&node, seen).to_owned(),
             relayed: RelayedRequest {
                 ticket: ticket.recipient,
                 request: Request {

@@ -127,6 +127,7 @@ pub(crate) fn intent() -> Intent {
         removed_from_spec: [].into(),
         removed_workers: [].into(),
         own_recipients: Vec::new(),
+        binaries: [].into(),
         whole: None,
     }
 }

@@ -32,6 +32,9 @@ pub struct Intent {
     pub bundle: BundleRef,
     /// Hash of the `quorate` binary on the hosts. Units that run the binary contain the hash.
     pub binary: String,
+    /// The same by processor, as `uname -m` names it, if the operator has several binaries. `binary` is one of them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub binaries: BTreeMap<String, String>,
     /// The goal of the command.
     pub goal: Goal,
     /// Risks accepted by name and node.
@@ -87,6 +90,7 @@ impl Intent {
             spec,
             bundle,
             binary,
+            binaries,
             goal,
             accepted,
             removed_from_spec: _,
@@ -94,7 +98,9 @@ impl Intent {
             own_recipients: _,
             whole: _,
         } = self;
-        (spec, bundle, binary, goal, accepted)
+        // `binary` depends on the operator's own processor.
+        let build = binaries.values().next().unwrap_or(binary);
+        (spec, bundle, build, goal, accepted)
     }
 
     fn digest(&self) -> String {
@@ -110,6 +116,7 @@ impl Intent {
             spec,
             bundle,
             binary,
+            binaries,
             goal,
             accepted,
             removed_from_spec,
@@ -160,6 +167,7 @@ impl Intent {
             },
             bundle: bundle.clone(),
             binary: binary.clone(),
+            binaries: binaries.clone(),
             goal,
             accepted: accepted.clone(),
             removed_from_spec: removed_from_spec.clone(),

@@ -6,6 +6,7 @@
 //! The facts are plain data. [`crate::state`] decides what is wanted of them.
 
 mod balancer;
+mod binary;
 mod bootstrap;
 mod broken_file;
 mod cluster;

@@ -9,6 +9,6 @@ pub mod ssh;
 pub use machines::{LocalMachines, Machines};
 pub use nlb::Nlb;
 pub use ssh::{
-    Backups, Control, HostKeys, NodeBinary, RestoreSource, SshAccess, SshFailure, SshHosts,
-    SshSettings, Way, host_keys,
+    Backups, Control, HostKeys, NodeBinaries, NodeBinary, RestoreSource, SshAccess, SshFailure,
+    SshHosts, SshSettings, Way, host_keys,
 };

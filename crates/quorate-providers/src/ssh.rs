@@ -43,7 +43,7 @@ use channel::{Channel, Opened, end_shared};
 use silence::Silence;
 
 pub use archives::RestoreSource;
-pub use binary::NodeBinary;
+pub use binary::{NodeBinaries, NodeBinary};
 pub use command::{Control, SetupError, SshAccess};
 pub use failure::SshFailure;
 pub use fetch::Backups;
@@ -60,8 +60,8 @@ const REPORT_MAX: Duration = Duration::from_secs(50);
 pub struct SshSettings {
     /// The shared SSH connections.
     pub control: Control,
-    /// The binary that runs on the hosts.
-    pub binary: NodeBinary,
+    /// The binaries that run on the hosts.
+    pub binaries: NodeBinaries,
     /// The bundle's folder on this machine, for hosts that lack files of it. `None`: a host that lacks them reports that.
     pub bundle: Option<PathBuf>,
     /// Where to store backups of hosts. `None`: backups are not downloaded, and a host whose backup is required reports that.
@@ -230,8 +230,7 @@ impl SshHosts {
         host.silence.note(failure, move || {
             let (common, access) = (common.clone(), way.look());
             async move {
-                let hash = common.binary.hash();
-                Channel::open(&common.control, &access?, hash).await?;
+                Channel::open(&common.control, &access?, common.binaries.hashes()).await?;
                 Ok(())
             }
         });
@@ -337,18 +336,18 @@ async fn open(
     access: &SshAccess,
     copying: &Mutex<()>,
 ) -> Result<Channel, SshFailure> {
-    let (control, binary) = (&common.control, &common.binary);
-    if let Opened::Greeted(channel) = Channel::open(control, access, binary.hash()).await? {
+    let (control, hashes) = (&common.control, common.binaries.hashes());
+    if let Opened::Greeted(channel) = Channel::open(control, access, hashes).await? {
         return Ok(channel);
     }
     let _alone = copying.lock().await;
     // Another task may have uploaded the binary meanwhile.
-    let machine = match Channel::open(control, access, binary.hash()).await? {
+    let machine = match Channel::open(control, access, hashes).await? {
         Opened::Greeted(channel) => return Ok(channel),
         Opened::Absent { machine } => machine,
     };
-    send::binary(control, access, binary, &machine).await?;
-    match Channel::open(control, access, binary.hash()).await? {
+    send::binary(control, access, common.binaries.for_machine(&machine)?).await?;
+    match Channel::open(control, access, hashes).await? {
         Opened::Greeted(channel) => Ok(channel),
         Opened::Absent { .. } => Err(SshFailure::NotGreeted {
             seen: "its binary is missing after the upload".into(),

@@ -165,8 +165,9 @@ async fn whole_life(local: &Local, intent: &Intent, dir: &Path) {
         SshHosts::new(
             SshSettings {
                 control: control.clone(),
-                binary: quorate_providers::NodeBinary::open(Path::new("/proc/self/exe"))
-                    .expect("this program"),
+                binaries: quorate_providers::NodeBinary::open(Path::new("/proc/self/exe"))
+                    .expect("this program")
+                    .into(),
                 backups: None,
                 bundle: None,
                 look: quorate_exec::look_for(intent),

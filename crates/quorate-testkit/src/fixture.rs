@@ -254,6 +254,7 @@ pub fn intent(spec: Spec) -> Intent {
         removed_from_spec: BTreeMap::new(),
         removed_workers: [].into(),
         own_recipients: Vec::new(),
+        binaries: [].into(),
         whole: None,
     }
 }

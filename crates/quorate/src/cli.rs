@@ -56,7 +56,7 @@ const OVERVIEW: &[(&str, &[(&str, &str)])] = &[
         ("step", "Run a plan step by step, as Ansible does"),
         ("schema", "Print the JSON Schema of the cluster file"),
         ("completion", "Print a completion script for a shell"),
-        ("version", "Print the version, and the hash of this binary"),
+        ("version", "Print the version, the commit and the hashes"),
     ]),
 ];
 
@@ -64,7 +64,7 @@ const OVERVIEW: &[(&str, &[(&str, &str)])] = &[
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate",
-    version,
+    version = crate::build_info::version(),
     max_term_width = 100,
     disable_help_subcommand = true,
     before_help = "\

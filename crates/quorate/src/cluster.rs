@@ -15,7 +15,7 @@ use quorate_plan::{
     intent::BundleRef,
     spec::{self, Cni, Inventory},
 };
-use quorate_providers::{Backups, Control, NodeBinary, RestoreSource};
+use quorate_providers::{Backups, Control, NodeBinaries, RestoreSource};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -23,6 +23,7 @@ use crate::{
     console::{Console, Style},
     exit::Exit,
     failure::Failure,
+    host_programs,
     known::Known,
     official,
     state::{ClusterState, Directories},
@@ -265,12 +266,36 @@ impl ClusterFile {
         Some(self.bundle_path()).filter(|path| self.spec.official().is_none() && path.is_dir())
     }
 
-    /// The binary that the hosts run.
+    /// The binaries that the hosts run. A bundle is for one processor, so hosts with another one get none.
     ///
     /// # Errors
-    /// If it cannot be read.
-    pub fn binary(&self) -> Result<NodeBinary, Failure> {
-        own_binary(Some(&Control::new(self.directories.sockets())))
+    /// If they cannot be read.
+    pub fn binaries(&self) -> Result<NodeBinaries, Failure> {
+        let all = self.host_programs()?;
+        let bundle = self
+            .bundle_folder()
+            .filter(|_| all.all().len() > 1 && !self.spec.installs_nothing);
+        let bundle = bundle.and_then(|path| Bundle::open(&path).ok());
+        Ok(bundle
+            .and_then(|bundle| for_bundle(&all, &bundle))
+            .unwrap_or(all))
+    }
+
+    fn host_programs(&self) -> Result<NodeBinaries, Failure> {
+        host_programs::all(Some(&Control::new(self.directories.sockets())))
+    }
+
+    /// [`Intent::binary`] and [`Intent::binaries`].
+    fn hashes(&self) -> Result<(String, BTreeMap<String, String>), Failure> {
+        let binaries = self.binaries()?;
+        let all = binaries.all();
+        let several = all.iter().filter(|_| all.len() > 1);
+        Ok((
+            all[0].hash().to_owned(),
+            several
+                .map(|one| (one.processor().to_owned(), one.hash().to_owned()))
+                .collect(),
+        ))
     }
 
     /// The intent of an operation. It includes control-plane nodes that are no longer in the file, if this operator knows how to connect to them.
@@ -280,12 +305,18 @@ impl ClusterFile {
     pub fn intent(&self, goal: Goal, accepted: &[Acceptance]) -> Result<Intent, Failure> {
         let bundle = match self.spec.installs_nothing || self.spec.official().is_some() {
             true => self.no_bundle()?,
-            false => bundle_ref(&open_bundle(&self.bundle_path(), &self.spec.kubernetes)?),
+            false => bundle_ref(&open_bundle(
+                &self.bundle_path(),
+                &self.spec.kubernetes,
+                &self.host_programs()?,
+            )?),
         };
+        let (binary, binaries) = self.hashes()?;
         Ok(Intent {
             spec: self.spec.clone(),
             bundle,
-            binary: self.binary()?.hash().to_owned(),
+            binary,
+            binaries,
             removed_from_spec: Known::read(&self.state())?.removed_from_spec(&self.spec, &goal),
             removed_workers: [].into(),
             own_recipients: self.own_recipients()?,
@@ -351,10 +382,12 @@ impl ClusterFile {
             Some(Ok(bundle)) => bundle_ref(&bundle),
             Some(Err(_)) | None => self.no_bundle()?,
         };
+        let (binary, binaries) = self.hashes()?;
         Ok(Intent {
             spec: self.spec.clone(),
             bundle,
-            binary: self.binary()?.hash().to_owned(),
+            binary,
+            binaries,
             goal: Goal::Converge,
             accepted: BTreeSet::new(),
             removed_from_spec: Known::read(&self.state())?
@@ -423,11 +456,8 @@ pub fn bundle_path(file: &Path, spec: &Spec, directories: &Directories) -> PathB
     }
 }
 
-/// Opens a bundle.
-///
-/// # Errors
-/// If there is no valid bundle at this path.
-pub fn open_bundle(path: &Path, kubernetes: &str) -> Result<Bundle, Failure> {
+/// Opens a bundle, and checks that one of the programs runs on its hosts.
+fn open_bundle(path: &Path, kubernetes: &str, programs: &NodeBinaries) -> Result<Bundle, Failure> {
     let bundle = Bundle::open(path).map_err(|error| {
         let mut failure = Failure::doing(
             Exit::Usage,
@@ -440,18 +470,24 @@ pub fn open_bundle(path: &Path, kubernetes: &str) -> Result<Bundle, Failure> {
         }
         failure
     })?;
-    // Hosts run this binary, so they have its processor.
     let arch = bundle.manifest().arch;
-    match Arch::here() {
-        Some(here) if here != arch => Err(Failure::usage(format!(
-            "the bundle `{}` is for {arch}, and this Quorate manages {here} hosts",
+    match for_bundle(programs, &bundle) {
+        Some(_) => Ok(bundle),
+        None => Err(Failure::usage(format!(
+            "the bundle `{}` is for {arch}, and this Quorate has no program for such hosts",
             path.display()
         ))
-        .hint(format!(
-            "use a bundle for {here}, or run Quorate on an {arch} machine"
-        ))),
-        Some(_) | None => Ok(bundle),
+        .hint("install one of Quorate's packages, which have programs for amd64 and arm64")),
     }
+}
+
+fn for_bundle(programs: &NodeBinaries, bundle: &Bundle) -> Option<NodeBinaries> {
+    let processor = match bundle.manifest().arch {
+        Arch::Amd64 => "x86_64",
+        Arch::Arm64 => "aarch64",
+    };
+    let mut all = programs.all().iter();
+    Some(all.find(|one| one.processor() == processor)?.clone().into())
 }
 
 fn bundle_ref(bundle: &Bundle) -> BundleRef {
@@ -463,31 +499,6 @@ fn bundle_ref(bundle: &Bundle) -> BundleRef {
             .map(|image| (image.role.name().to_owned(), image.reference))
             .collect(),
     }
-}
-
-/// The running binary, which hosts run, too. It is read only once, because it is large and does not change during a command. With `control`,
-/// its hash is also kept for later commands.
-///
-/// # Errors
-/// If it cannot be read.
-pub fn own_binary(control: Option<&Control>) -> Result<NodeBinary, Failure> {
-    static OWN: OnceLock<NodeBinary> = OnceLock::new();
-    if let Some(own) = OWN.get() {
-        return Ok(own.clone());
-    }
-    let path = std::env::current_exe().map_err(|error| {
-        Failure::doing(
-            Exit::Unexpected,
-            "could not find the quorate binary",
-            &error,
-        )
-    })?;
-    let own = match control {
-        Some(control) => NodeBinary::open_cached(&path, control),
-        None => NodeBinary::open(&path),
-    };
-    let own = own.map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
-    Ok(OWN.get_or_init(|| own).clone())
 }
 
 /// Resolves a path in a file, which is relative to that file's folder. `~/` is the home folder.

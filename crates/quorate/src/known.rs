@@ -412,6 +412,7 @@ mod tests {
             accepted: [].into(),
             removed_workers: [].into(),
             own_recipients: Vec::new(),
+            binaries: [].into(),
             whole: None,
         }
     }

@@ -6,6 +6,7 @@
 
 pub mod args;
 pub mod backup_key;
+mod build_info;
 pub mod cli;
 pub mod cluster;
 pub mod commands;
@@ -14,6 +15,7 @@ mod descriptors;
 pub mod exit;
 pub mod failure;
 pub mod fence_file;
+pub mod host_programs;
 pub mod interrupts;
 pub mod known;
 mod official;

@@ -228,7 +228,7 @@ impl Reach for Ssh {
         };
         let settings = SshSettings {
             control: Control::new(cluster.directories.sockets()),
-            binary: cluster.binary()?,
+            binaries: cluster.binaries()?,
             bundle,
             backups: cluster.backups(&intent.goal),
             look: look_for(intent),

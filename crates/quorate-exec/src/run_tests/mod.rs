@@ -50,6 +50,7 @@ pub(crate) fn intent() -> Intent {
         removed_from_spec: BTreeMap::new(),
         removed_workers: [].into(),
         own_recipients: Vec::new(),
+        binaries: [].into(),
         whole: None,
     }
 }

@@ -62,7 +62,7 @@ fn stage(
 ) {
     let state = state::BackupsScheduled {
         schedule: schedule.cloned(),
-        binary: intent.binary.clone(),
+        binary: intent.binary_for(node, seen).to_owned(),
         // A backup that fails during a join must not change the plan of that join.
         repairs: because == Reason::Asked,
         kubernetes: None,
@@ -90,7 +90,7 @@ pub(super) fn after_upgrade(
         };
         let state = state::BackupsScheduled {
             schedule: Some(own.schedule.clone()),
-            binary: intent.binary.clone(),
+            binary: intent.binary_for(node, seen).to_owned(),
             repairs: false,
             kubernetes: Some(intent.spec.kubernetes.clone()),
         };

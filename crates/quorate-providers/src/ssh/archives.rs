@@ -148,10 +148,13 @@ impl SshHosts {
     }
 
     async fn start(&self, node: &NodeName, arguments: &str) -> Result<Process, SshFailure> {
-        let (access, hash) = (self.host(node)?.way.look()?, self.common.binary.hash());
-        let mut process =
-            Process::start(&self.common.control, &access, &node_script(hash, arguments))?;
-        greeted(&mut process, hash).await?;
+        let (access, hashes) = (self.host(node)?.way.look()?, self.common.binaries.hashes());
+        let mut process = Process::start(
+            &self.common.control,
+            &access,
+            &node_script(hashes, arguments),
+        )?;
+        greeted(&mut process, hashes).await?;
         Ok(process)
     }
 }

@@ -12,12 +12,54 @@ use quorate_base::{
     sha256::{Digest as _, Sha256},
 };
 
-use super::command::{Control, SetupError};
+use super::{
+    command::{Control, SetupError},
+    failure::SshFailure,
+};
 
-/// The file beside the control sockets that has the last hash, after the [`stamp`] of its binary.
-const CACHE: &str = "binary.sha256";
+/// The binaries that hosts run: one for each processor, and at least one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeBinaries {
+    all: Vec<NodeBinary>,
+    hashes: Vec<String>,
+}
 
-/// The binary that hosts run.
+impl NodeBinaries {
+    /// `None`: the list is empty.
+    pub fn new(all: Vec<NodeBinary>) -> Option<Self> {
+        let hashes = all.iter().map(|binary| binary.hash.clone()).collect();
+        (!all.is_empty()).then_some(Self { all, hashes })
+    }
+
+    /// All of them, in the order in which they were given.
+    pub fn all(&self) -> &[NodeBinary] {
+        &self.all
+    }
+
+    pub(super) fn hashes(&self) -> &[String] {
+        &self.hashes
+    }
+
+    /// The one for a host, whose `uname -sm` prints `machine`.
+    pub(super) fn for_machine(&self, machine: &str) -> Result<&NodeBinary, SshFailure> {
+        let found = self.all.iter().find(|binary| binary.machine() == machine);
+        found.ok_or_else(|| SshFailure::WrongMachine {
+            host: machine.to_owned(),
+            binary: Vec::from_iter(self.all.iter().map(NodeBinary::machine)).join(" or "),
+        })
+    }
+}
+
+impl From<NodeBinary> for NodeBinaries {
+    fn from(binary: NodeBinary) -> Self {
+        Self {
+            hashes: vec![binary.hash.clone()],
+            all: vec![binary],
+        }
+    }
+}
+
+/// The binary that hosts with one processor run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeBinary {
     path: PathBuf,
@@ -35,17 +77,16 @@ impl NodeBinary {
         Self::read(path, None)
     }
 
-    /// Like [`Self::open`], for a running binary, which cannot be modified. Hashing it takes as long as observing a cluster, so the hash is kept
-    /// beside the control sockets, if only this user can access them.
+    /// Like [`Self::open`], but keeps the hash beside the control sockets, if only this user can access them. Hashing takes as long as
+    /// observing a cluster.
     ///
     /// # Errors
     /// Like [`Self::open`].
     pub fn open_cached(path: &Path, control: &Control) -> Result<Self, SetupError> {
-        let cache = control.prepare().ok().map(|()| control.dir.join(CACHE));
-        Self::read(path, cache.as_deref())
+        Self::read(path, control.prepare().ok().map(|()| control.dir.as_path()))
     }
 
-    fn read(path: &Path, cache: Option<&Path>) -> Result<Self, SetupError> {
+    fn read(path: &Path, caches: Option<&Path>) -> Result<Self, SetupError> {
         let io_error = |source| SetupError::Io {
             doing: "read",
             path: path.to_owned(),
@@ -63,6 +104,9 @@ impl NodeBinary {
         })?;
         let about = file.metadata().map_err(io_error)?;
         let stamp = stamp(&about);
+        // It has the last hash, after the stamp of its binary.
+        let cache = caches.map(|folder| folder.join(format!("{machine}.sha256")));
+        let cache = cache.as_deref();
         let hash = match cache.and_then(|cache| cached(cache, &stamp)) {
             Some(hash) => hash,
             None => {
@@ -98,6 +142,11 @@ impl NodeBinary {
     /// Its size in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The architecture in the format of `uname -m`: `x86_64`.
+    pub fn processor(&self) -> &'static str {
+        self.machine
     }
 
     /// The system and architecture in the format of `uname -sm`: `Linux x86_64`.
@@ -148,7 +197,7 @@ mod tests {
     fn a_cached_hash_only_counts_for_the_same_file_in_a_private_folder() {
         let dir = tempfile::tempdir().unwrap();
         let (path, control) = (dir.path().join("a"), Control::new(dir.path().join("ssh")));
-        let cache = control.dir.join(CACHE);
+        let cache = control.dir.join("x86_64.sha256");
         let install = |last: u8| {
             let mut program = vec![0x7f, b'E', b'L', b'F', 2, 1];
             program.resize(18, 0);

@@ -184,15 +184,15 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Starts the binary with this hash on a host.
+    /// Starts the binary with one of these hashes on a host.
     pub(crate) async fn open(
         control: &Control,
         access: &SshAccess,
-        hash: &str,
+        hashes: &[String],
     ) -> Result<Opened, SshFailure> {
         let turn = login::turn().await;
-        let mut process = Process::start(control, access, &serve_script(hash))?;
-        let greeting = timeout(GREETING_MAX, greeting(&mut process, hash)).await;
+        let mut process = Process::start(control, access, &serve_script(hashes))?;
+        let greeting = timeout(GREETING_MAX, greeting(&mut process, hashes)).await;
         drop(turn);
         match greeting {
             Ok(Ok(None)) => Ok(Opened::Greeted(Self {
@@ -267,7 +267,7 @@ impl Channel {
 /// Reads output up to the greeting. Returns the host's system and architecture if the binary is missing.
 pub(crate) async fn greeting(
     process: &mut Process,
-    hash: &str,
+    hashes: &[String],
 ) -> Result<Option<String>, SshFailure> {
     let mut before = String::new();
     for _ in 0..LINES_BEFORE_MAX {
@@ -279,12 +279,13 @@ pub(crate) async fn greeting(
         match words.next() {
             Some(GREETING) => {
                 let answering = words.next().unwrap_or_default();
-                return if answering == hash {
+                return if hashes.iter().any(|hash| hash == answering) {
                     Ok(None)
                 } else {
                     Err(SshFailure::NotGreeted {
                         seen: escape::line(&format!(
-                            "binary `{answering}` responded instead of `{hash}`"
+                            "binary `{answering}` responded instead of `{}`",
+                            hashes.join("` or `")
                         )),
                     })
                 };

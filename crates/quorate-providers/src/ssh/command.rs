@@ -17,7 +17,7 @@ const ALIVE_SECONDS: u32 = 5;
 const ALIVE_QUESTIONS: u32 = 3;
 
 /// Maximum length of a UNIX socket's path, in bytes, including the terminating zero.
-const SOCKET_PATH_MAX: usize = 108;
+const SOCKET_PATH_MAX: usize = if cfg!(target_os = "linux") { 108 } else { 104 };
 
 /// Length of what `ssh` appends to the folder: a slash, the hash for `%C`, and a temporary suffix while it creates the socket.
 const SOCKET_NAME_LENGTH: usize = 1 + 40 + 17 + 1;
@@ -312,35 +312,34 @@ pub(crate) const ABSENT: &str = "quorate-absent";
 /// First word of a host's response if a file arrived damaged. The digest or size of the received file follows.
 pub(crate) const DIFFERS: &str = "quorate-differs";
 
-/// Starts the binary with this hash, or reports that it is missing.
-pub(crate) fn serve_script(hash: &str) -> String {
-    let path = binary_path(hash);
-    let option = match quorate_base::timeouts::scale() {
-        1 => String::new(),
-        scale => format!(" --timeout-scale {scale}"),
-    };
-    format!(
-        "[ -x {path} -a -s {path} ] || {{ echo {ABSENT} $(uname -sm); exit 0; }}; exec {path} node serve{option}"
-    )
+/// Starts `quorate node serve`, like [`node_script`].
+pub(crate) fn serve_script(hashes: &[String]) -> String {
+    match quorate_base::timeouts::scale() {
+        1 => node_script(hashes, "serve"),
+        scale => node_script(hashes, &format!("serve --timeout-scale {scale}")),
+    }
 }
 
-/// Makes the binary with this hash send the host's backup, encrypted for these recipients. They must not need quoting.
-pub(crate) fn backup_script(hash: &str, recipients: &[String]) -> String {
+/// Makes the host send its backup, encrypted for these recipients.
+pub(crate) fn backup_script(hashes: &[String], recipients: &[String]) -> String {
     let quoted: Vec<String> = recipients.iter().map(|one| single_quoted(one)).collect();
-    node_script(hash, &format!("backup --to {}", quoted.join(" --to ")))
+    node_script(hashes, &format!("backup --to {}", quoted.join(" --to ")))
 }
 
-/// Makes the binary with this hash pull images. Their references must not need quoting.
-pub(crate) fn pull_script(hash: &str, images: &[&str]) -> String {
-    node_script(hash, &format!("pull -- {}", images.join(" ")))
+/// Makes the host pull images. Their references must not need quoting.
+pub(crate) fn pull_script(hashes: &[String], images: &[&str]) -> String {
+    node_script(hashes, &format!("pull -- {}", images.join(" ")))
 }
 
-/// Runs `quorate node` of the binary with this hash. The arguments must not need quoting.
-pub(crate) fn node_script(hash: &str, arguments: &str) -> String {
-    let path = binary_path(hash);
-    format!(
-        "[ -x {path} ] || {{ echo {ABSENT} $(uname -sm); exit 0; }}; exec {path} node {arguments}"
-    )
+/// Runs `quorate node` of the binary with one of these hashes, or reports that it is missing. A host only ever gets the one for its processor.
+/// The arguments must not need quoting.
+pub(crate) fn node_script(hashes: &[String], arguments: &str) -> String {
+    let start = |hash: &String| {
+        let path = binary_path(hash);
+        format!("[ -x {path} -a -s {path} ] && exec {path} node {arguments}; ")
+    };
+    let starts: String = hashes.iter().map(start).collect();
+    format!("{starts}echo {ABSENT} $(uname -sm)")
 }
 
 /// The search path for `ctr`. Some `sudo` configurations lack `/usr/local/bin`.
@@ -348,9 +347,13 @@ const SEARCH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 
 /// Writes an image to standard output. Its reference must not need quoting. Since version 2.0, `ctr` lets containerd write the image and may exit
 /// before all of it was transferred. `--local` prevents that. Older versions lack the option and always write the image themselves.
-pub(crate) fn export_script(image: &str) -> String {
+///
+/// `processor` is the receiver's, as `uname -m` names it. A host with another one refuses, because its images would not start there.
+pub(crate) fn export_script(image: &str, processor: &str) -> String {
+    let processor = single_quoted(processor);
     format!(
-        "export {SEARCH}; l=; ctr images export --help | grep -q -- --local && l=--local; \
+        "export {SEARCH}; [ $(uname -m) = {processor} ] || {{ echo it has another processor >&2; exit 1; }}; \
+         l=; ctr images export --help | grep -q -- --local && l=--local; \
          exec ctr --namespace k8s.io images export $l - {image}"
     )
 }
@@ -527,11 +530,24 @@ mod tests {
     }
 
     #[test]
+    fn no_image_is_exported_for_another_processor() {
+        let script = export_script("image", "it's another");
+        let output = std::process::Command::new("sh")
+            .args(["-c", &script])
+            .output()
+            .unwrap();
+        assert_eq!(
+            (output.status.code(), output.stderr.as_slice()),
+            (Some(1), b"it has another processor\n".as_slice())
+        );
+    }
+
+    #[test]
     fn scripts() {
         assert_eq!(
-            serve_script("abc"),
-            "[ -x /var/lib/quorate/bin/quorate-abc -a -s /var/lib/quorate/bin/quorate-abc ] || { echo quorate-absent $(uname -sm); exit 0; }; \
-             exec /var/lib/quorate/bin/quorate-abc node serve"
+            serve_script(&["abc".into()]),
+            "[ -x /var/lib/quorate/bin/quorate-abc -a -s /var/lib/quorate/bin/quorate-abc ] && \
+             exec /var/lib/quorate/bin/quorate-abc node serve; echo quorate-absent $(uname -sm)"
         );
         assert_eq!(
             upload_script("abc"),

@@ -109,7 +109,7 @@ pub enum SshFailure {
     },
     /// The binary is built for another processor architecture than the host's.
     #[error(
-        "it is a {host} machine and the binary for it is built for {binary}: Quorate copies itself to hosts, so run it on a machine with their processor; nothing was written there"
+        "it is a {host} machine, and the program for hosts is built for {binary}; nothing was written there. Quorate's packages have one for x86-64 and one for arm64. A bundle limits a cluster to its own processor"
     )]
     WrongMachine {
         /// The host's system and architecture in the format of `uname -sm`.

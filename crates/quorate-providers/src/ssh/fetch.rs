@@ -61,7 +61,7 @@ impl Backups {
         &self,
         control: &Control,
         access: &SshAccess,
-        hash: &str,
+        hashes: &[String],
         node: &NodeName,
         progress: &mut dyn FnMut(String),
     ) -> Result<Receipt, SshFailure> {
@@ -72,9 +72,9 @@ impl Backups {
             });
         }
         let partial = begin(&self.folder)?;
-        let mut process = Process::start(control, access, &backup_script(hash, &recipients))?;
+        let mut process = Process::start(control, access, &backup_script(hashes, &recipients))?;
         drop(process.stdin.take());
-        greeted(&mut process, hash).await?;
+        greeted(&mut process, hashes).await?;
         first_byte(&mut process, progress).await?;
         let (bytes, sha256) = download(&mut process, &partial, progress).await?;
         let name = quorate_backup::store::conversion_name(&stem(node), &sha256);
@@ -119,9 +119,9 @@ async fn first_byte(
     Ok(())
 }
 
-/// Waits for the greeting of the binary with this hash.
-pub(super) async fn greeted(process: &mut Process, hash: &str) -> Result<(), SshFailure> {
-    let greeted = timeout(GREETING_MAX, greeting(process, hash)).await;
+/// Waits for the greeting of the binary with one of these hashes.
+pub(super) async fn greeted(process: &mut Process, hashes: &[String]) -> Result<(), SshFailure> {
+    let greeted = timeout(GREETING_MAX, greeting(process, hashes)).await;
     match greeted {
         Ok(Ok(None)) => {}
         Ok(Ok(Some(_))) => {

@@ -51,14 +51,16 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The source and target of a transfer.
 pub(crate) struct Way<'a> {
     pub(crate) control: &'a Control,
-    /// Hash of the binary on the hosts.
-    pub(crate) hash: &'a str,
+    /// Hashes of the binaries on the hosts.
+    pub(crate) hashes: &'a [String],
     /// The node that is asked first.
     pub(crate) of: &'a NodeName,
     pub(crate) from: &'a SshAccess,
     /// The hosts that are asked for an image that `of` lacks: a pod may never have run there.
     pub(crate) others: Vec<(&'a NodeName, SshAccess)>,
     pub(crate) to: &'a SshAccess,
+    /// The processor of that host, as `uname -m` names it.
+    pub(crate) processor: String,
     /// Shared by all targets. An export keeps a core of its source busy, and that node may have the cluster's only API server. Several at once
     /// can delay it until the controller manager and the scheduler lose their leases.
     pub(crate) exporting: &'a Mutex<()>,
@@ -132,7 +134,8 @@ impl SshHosts {
             let others = others.filter_map(|(node, host)| Some((node, host.way.look().ok()?)));
             let way = Way {
                 control: &self.common.control,
-                hash: self.common.binary.hash(),
+                hashes: self.common.binaries.hashes(),
+                processor: processor_of(&self.common.control, &to).await?,
                 of,
                 from: &from,
                 others: others.collect(),
@@ -237,13 +240,13 @@ impl Way<'_> {
         progress: &mut dyn FnMut(String),
     ) -> Result<Vec<(String, String)>, SshFailure> {
         let words: Vec<&str> = images.iter().map(String::as_str).collect();
-        let script = pull_script(self.hash, &words);
+        let script = pull_script(self.hashes, &words);
         let mut process = Process::start(self.control, self.to, &script)?;
         drop(process.stdin.take());
         let late = |seconds: Duration| SshFailure::TimedOut {
             detail: format!("pulling images: no answer within {} s", seconds.as_secs()),
         };
-        let greeted = timeout(GREETING_MAX, greeting(&mut process, self.hash)).await;
+        let greeted = timeout(GREETING_MAX, greeting(&mut process, self.hashes)).await;
         if greeted.map_err(|_| late(GREETING_MAX))??.is_some() {
             return Err(SshFailure::NotGreeted {
                 seen: "its binary was deleted".into(),
@@ -292,8 +295,8 @@ impl Way<'_> {
             ),
         };
         let exporting = self.exporting.lock().await;
-        let mut from =
-            Process::start(self.control, from, &export_script(image)).map_err(Failed::Source)?;
+        let mut from = Process::start(self.control, from, &export_script(image, &self.processor))
+            .map_err(Failed::Source)?;
         drop(from.stdin.take());
         let mut to =
             Process::start(self.control, self.to, &import_script()).map_err(Failed::Target)?;
@@ -334,6 +337,24 @@ impl Way<'_> {
         progress(format!("has {image} from {of}"));
         Ok(())
     }
+}
+
+/// The last line counts, because a login may print others.
+async fn processor_of(control: &Control, access: &SshAccess) -> Result<String, SshFailure> {
+    let mut process = Process::start(control, access, "uname -m")?;
+    let mut last = String::new();
+    let read = async {
+        while let Ok(Some(line)) = process.line().await {
+            last = line;
+        }
+    };
+    timeout(GREETING_MAX, read)
+        .await
+        .map_err(|_| SshFailure::TimedOut {
+            detail: format!("`uname`: no answer within {} s", GREETING_MAX.as_secs()),
+        })?;
+    process.success("asking for its processor").await?;
+    Ok(last)
 }
 
 /// The images that both hosts have, with different IDs. The names come from hosts and become words of a shell script.

@@ -291,8 +291,8 @@ impl SshHosts {
         };
         let fetch = async {
             let access = self.host(on)?.way.look()?;
-            let (control, hash) = (&self.common.control, self.common.binary.hash());
-            backups.fetch(control, &access, hash, on, progress).await
+            let (control, hashes) = (&self.common.control, self.common.binaries.hashes());
+            backups.fetch(control, &access, hashes, on, progress).await
         };
         fetch
             .await

@@ -41,14 +41,7 @@ pub(crate) async fn binary(
     control: &Control,
     access: &SshAccess,
     binary: &NodeBinary,
-    host_machine: &str,
 ) -> Result<(), SshFailure> {
-    if host_machine != binary.machine() {
-        return Err(SshFailure::WrongMachine {
-            host: host_machine.to_owned(),
-            binary: binary.machine(),
-        });
-    }
     let what = Sending {
         doing: "copying the binary".into(),
         expected: binary.hash().to_owned(),

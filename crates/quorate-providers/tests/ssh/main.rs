@@ -38,6 +38,9 @@ const CASES: &[(&str, fn())] = &[
     ("the_binary_is_brought_once", || {
         run(transfers::brought_once)
     }),
+    ("a_host_gets_the_binary_for_its_processor", || {
+        run(transfers::two_machines)
+    }),
     ("a_binary_for_another_machine_is_not_written", || {
         run(transfers::other_machine)
     }),
@@ -151,7 +154,9 @@ impl Rig {
         };
         let mut settings = SshSettings {
             control: Control::new(dir.path().join("c")),
-            binary: NodeBinary::open(&own_program()).expect("this program"),
+            binaries: NodeBinary::open(&own_program())
+                .expect("this program")
+                .into(),
             bundle: None,
             backups: None,
             look: Look {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, time::Instant};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_exec::HostError;
 use quorate_plan::{HostState, state};
-use quorate_providers::{Backups, NodeBinary};
+use quorate_providers::{Backups, NodeBinaries, NodeBinary, SshAccess};
 
 use crate::{Rig, known, node, own_program, serve, why};
 
@@ -110,19 +110,35 @@ pub async fn brought_once() {
     rig.end().await;
 }
 
-pub async fn other_machine() {
+/// The same program, with a header for another processor.
+fn for_arm(access: &SshAccess) -> NodeBinary {
+    let other = access.known_hosts[0].with_file_name("arm");
+    let mut bytes = std::fs::read(own_program()).expect("read");
+    bytes[18..20].copy_from_slice(&183u16.to_le_bytes());
+    std::fs::write(&other, bytes).expect("written");
+    NodeBinary::open(&other).expect("an ELF file")
+}
+
+pub async fn two_machines() {
+    let own = NodeBinary::open(&own_program()).expect("this program");
     let rig = Rig::with(|access, settings| {
-        // The same program, with a header for another processor architecture.
-        let other = access.known_hosts[0].with_file_name("arm");
-        let mut bytes = std::fs::read(own_program()).expect("read");
-        bytes[18..20].copy_from_slice(&183u16.to_le_bytes());
-        std::fs::write(&other, bytes).expect("written");
-        settings.binary = NodeBinary::open(&other).expect("an ELF file");
+        settings.binaries = NodeBinaries::new(vec![for_arm(access), own.clone()]).expect("two");
     });
+    rig.report().await.get().expect("it answers");
+    let names = std::fs::read_dir(rig.on_host("/var/lib/quorate/bin")).expect("read");
+    assert_eq!(
+        Vec::from_iter(names.flatten().map(|file| file.file_name())),
+        [format!("quorate-{}", own.hash()).as_str()]
+    );
+    rig.end().await;
+}
+
+pub async fn other_machine() {
+    let rig = Rig::with(|access, settings| settings.binaries = for_arm(access).into());
     let why = why(rig.report().await);
     assert!(
         why.contains(
-            "it is a Linux x86_64 machine and the binary for it is built for Linux aarch64"
+            "it is a Linux x86_64 machine, and the program for hosts is built for Linux aarch64"
         ),
         "{why}"
     );

@@ -6,7 +6,7 @@ use quorate_node::Paths;
 use quorate_plan::wire::{Answer, FRAME_BYTES_MAX, GREETING, RelayedRequest};
 use tokio::io::AsyncReadExt as _;
 
-use crate::{cluster::own_binary, console::Console, exit::Exit, failure::Failure};
+use crate::{console::Console, exit::Exit, failure::Failure, host_programs};
 
 /// What the operator's machine starts on hosts.
 #[derive(Debug, Subcommand)]
@@ -124,7 +124,7 @@ fn failed(error: impl std::error::Error) -> Failure {
 
 /// Prints the line by which the operator's machine recognizes this binary. Without it, the output may come from a shell.
 fn greet(out: &mut impl std::io::Write) -> Result<(), Failure> {
-    let own = own_binary(None)?;
+    let own = host_programs::own()?;
     let greeted = writeln!(out, "{GREETING} {}", own.hash()).and_then(|()| out.flush());
     greeted.map_err(|error| Failure::from_error(Exit::Unexpected, &error))
 }

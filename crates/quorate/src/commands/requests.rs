@@ -137,9 +137,16 @@ async fn next(
                 true => Cow::Borrowed(&asked.relayed),
                 false => Cow::Owned(round.whole(asked)),
             };
+            let binary = &asked.binary;
             hosts.entry(&asked.on).or_default().push(Asked {
                 relayed: Some(relayed),
-                ..told(stage, &asked.step, asked.differences.clone(), intent)
+                ..told(
+                    stage,
+                    &asked.step,
+                    asked.differences.clone(),
+                    intent,
+                    binary,
+                )
             });
         }
     }
@@ -192,6 +199,7 @@ async fn foreseen(
                     step,
                     differences,
                     &intent,
+                    intent.binary_for(node, seen),
                 )),
                 Place::Host(_) | Place::Operator => {
                     provider.push(of_provider(&stage.title, step, differences))
@@ -226,7 +234,8 @@ fn told<'a>(
     stage: &'a str,
     step: &Step,
     differences: Vec<Difference>,
-    intent: &'a Intent,
+    intent: &Intent,
+    binary: &'a str,
 ) -> Asked<'a> {
     Asked {
         stage,
@@ -237,7 +246,7 @@ fn told<'a>(
         what: step.ensure.to_string(),
         because: step.because.to_string(),
         differences,
-        binary: &intent.binary,
+        binary,
         relayed: None,
     }
 }

@@ -1,17 +1,20 @@
-//! `quorate version`: prints the version and hash of this binary.
+//! `quorate version`: prints the version of this program, and the hashes of its programs for hosts.
+
+use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
     args::{Output, OutputArgument},
-    cluster,
+    build_info,
     console::Console,
     failure::Failure,
+    host_programs,
     show::json,
 };
 
-/// Print the version, and the hash that identifies this binary on hosts.
+/// Print the version, the commit, and the hashes that identify the programs on hosts.
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:\n  quorate version -o json")]
 pub struct Arguments {
@@ -21,25 +24,49 @@ pub struct Arguments {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Version {
+struct Version<'a> {
     version: &'static str,
-    binary: String,
+    /// `None`: unknown.
+    commit: Option<&'static str>,
+    /// The hash for hosts with this machine's processor, or else the first one.
+    binary: Option<&'a str>,
+    /// The hashes by processor.
+    host_programs: BTreeMap<&'static str, &'a str>,
 }
 
 /// Runs the command.
 ///
 /// # Errors
-/// If the running binary cannot be read.
+/// If a program for hosts cannot be read.
 pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
-    let version = Version {
-        version: env!("CARGO_PKG_VERSION"),
-        binary: cluster::own_binary(None)?.hash().to_owned(),
-    };
+    let programs = (!host_programs::are_missing()).then(|| host_programs::all(None));
+    let programs = programs.transpose()?;
+    let programs = programs.as_ref().map_or(&[][..], |programs| programs.all());
     match arguments.output.output {
-        Output::Text => console.line(format!(
-            "quorate {} (sha256 {})",
-            version.version, version.binary
-        )),
-        Output::Json => console.data(&json::text("Version", &version)),
+        Output::Text => {
+            let hashes = match programs {
+                [] => "no program for hosts".to_owned(),
+                [only] => format!("sha256 {}", only.hash()),
+                several => {
+                    let each = several
+                        .iter()
+                        .map(|one| format!("{}: sha256 {}", one.processor(), one.hash()));
+                    Vec::from_iter(each).join(", ")
+                }
+            };
+            console.line(format!("quorate {} ({hashes})", build_info::version()))
+        }
+        Output::Json => {
+            let version = Version {
+                version: env!("CARGO_PKG_VERSION"),
+                commit: Some(build_info::COMMIT).filter(|commit| !commit.is_empty()),
+                binary: programs.first().map(|first| first.hash()),
+                host_programs: programs
+                    .iter()
+                    .map(|one| (one.processor(), one.hash()))
+                    .collect(),
+            };
+            console.data(&json::text("Version", &version))
+        }
     }
 }

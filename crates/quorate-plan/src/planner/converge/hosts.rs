@@ -43,7 +43,7 @@ impl Convergence<'_> {
             steps.extend(states.map(|state| self.host(node, state, Reason::Prerequisite)));
             let balancer = |port| {
                 let listen = SocketAddr::new([0, 0, 0, 0].into(), port);
-                let binary = self.intent.binary.clone();
+                let binary = self.intent.binary_for(node, self.seen).to_owned();
                 self.host(
                     node,
                     HostState::LoadBalancer(state::LoadBalancer { listen, binary }),

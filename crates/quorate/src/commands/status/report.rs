@@ -25,7 +25,7 @@ pub(super) async fn write(
     let mut files = BTreeMap::from([
         (
             "version.txt".to_owned(),
-            format!("quorate {}\n", env!("CARGO_PKG_VERSION")),
+            format!("quorate {}\n", crate::build_info::version()),
         ),
         ("status.json".to_owned(), format!("{all:#}\n")),
     ]);
