@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-use crate::progress::Progress;
+use crate::{conda, progress::Progress};
 
 /// The Kubernetes version that quickstart and the benchmarks use.
 pub const KUBERNETES: &str = "1.35.4";
@@ -37,7 +37,7 @@ pub fn cargo(arguments: &[&str]) -> Command {
 fn without_package(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+        if text == PINS || text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
             command.env_remove(&name);
         }
     }
@@ -96,17 +96,46 @@ impl Drop for Ahead {
     }
 }
 
-/// Builds `quorate` like [`quorate`], for a processor as `uname -m` names it, with Debian's cross compiler.
+/// The variable from which the program takes the hashes of its programs for hosts, when it is compiled.
+pub const PINS: &str = "QUORATE_HOST_PROGRAMS";
+
+/// Builds `quorate` like [`quorate`], for a processor as `uname -m` names it. Another one than this machine's needs Debian's cross compiler.
 ///
 /// # Errors
 /// If the build fails.
-pub fn cross_quorate(progress: &mut Progress, machine: &str) -> Result<PathBuf> {
+pub fn quorate_for(progress: &mut Progress, machine: &str, pins: Option<&str>) -> Result<PathBuf> {
     let triple = format!("{machine}-unknown-linux-gnu");
-    let linker = format!("target.{triple}.linker=\"{machine}-linux-gnu-gcc\"");
-    let arguments = ["build", "--release", "--config", &linker];
-    let mut build = static_cargo_on(&triple, "quorate", &arguments);
+    let mut build = static_cargo_on(&triple, "quorate", &["build", "--release"]);
+    if machine != std::env::consts::ARCH {
+        build.arg(format!(
+            "--config=target.{triple}.linker=\"{machine}-linux-gnu-gcc\""
+        ));
+        build.env("RUSTC", compiler_for(progress, &triple)?);
+    }
+    build.envs(pins.map(|pins| (PINS, pins)));
     progress.build(&format!("Build quorate for {machine}"), &mut build)?;
     Ok(target_directory().join(triple).join("release/quorate"))
+}
+
+/// A compiler with the standard library of a target: the installed one, or else conda-forge's.
+///
+/// # Errors
+/// If there is none.
+pub fn compiler_for(progress: &mut Progress, triple: &str) -> Result<PathBuf> {
+    let print = ["--print", "target-libdir", "--target", triple];
+    let libraries = Command::new("rustc")
+        .args(print)
+        .output()
+        .context("failed to run rustc")?;
+    if Path::new(String::from_utf8_lossy(&libraries.stdout).trim()).is_dir() {
+        return Ok("rustc".into());
+    }
+    let packages = ["rust".to_owned(), format!("rust-std-{triple}")]
+        .map(|name| format!("{name}={}", conda::RUST));
+    let place = conda::install(progress, &[&packages[0], &packages[1]])?;
+    let place = place
+        .with_context(|| format!("Rust's target is missing; run: rustup target add {triple}"))?;
+    Ok(place.join("bin/rustc"))
 }
 
 /// The last release: what users have from it works with this one.

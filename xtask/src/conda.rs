@@ -1,4 +1,4 @@
-//! Installs programs from conda-forge with `micromamba`, each set into its own environment below the target directory. Only tests use them, and only
+//! Installs programs from conda-forge with `micromamba`, each set into its own environment below the target directory. They are only used
 //! where `micromamba` is on the PATH.
 
 use std::{fs, path::PathBuf, process::Command};
@@ -9,6 +9,9 @@ use crate::{build, machine, progress::Progress};
 
 /// The supported versions of Kubernetes that conda-forge has.
 pub const KUBERNETES: [&str; 2] = ["1.34.0", "1.34.3"];
+
+/// The version of Rust for which conda-forge has the standard libraries of Linux and macOS on arm64.
+pub const RUST: &str = "1.94.0";
 
 /// Earlier versions, for which `bundle/` has no sources.
 pub const OLD_KUBERNETES: [&str; 5] = ["1.29.4", "1.30.3", "1.31.4", "1.32.3", "1.33.4"];

@@ -35,6 +35,7 @@ pub enum Need {
     S3,
     LastRelease,
     OldPrograms,
+    Operator,
 }
 
 impl Chain {

@@ -12,6 +12,7 @@ mod fences;
 mod identifiers;
 mod live;
 mod machine;
+mod operator;
 mod package;
 mod progress;
 mod promises;

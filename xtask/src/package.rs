@@ -1,4 +1,4 @@
-//! `cargo xtask package`: the static binary with man pages, completions, a systemd unit and licences, as a Debian package, an RPM and a tarball.
+//! `cargo xtask package`: the static binary with its programs for hosts, man pages, completions, a systemd unit and licences, as a Debian package, an RPM and a tarball.
 
 mod man;
 
@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{build, machine, progress::Progress};
+use crate::{build, machine, operator, progress::Progress};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SUMMARY: &str = "highly available control planes for kubeadm clusters";
@@ -43,6 +43,8 @@ enum Arch {
 }
 
 impl Arch {
+    const ALL: [Self; 2] = [Self::Amd64, Self::Arm64];
+
     fn here() -> Option<Self> {
         clap::ValueEnum::from_str(std::env::consts::ARCH, false).ok()
     }
@@ -67,10 +69,10 @@ impl Arch {
 /// What to package.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Package this binary instead of building one. It must run on this machine, and should be statically linked.
+    /// Package this binary instead of building one. It must run on this machine, and should be statically linked. It manages only hosts with its own processor.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// The processor. Default: this machine's. Another one needs Rust's target, a cross compiler and QEMU.
+    /// The processor of the operator's machine. Default: this machine's. Another one needs QEMU.
     #[arg(long, conflicts_with = "binary")]
     arch: Option<Arch>,
 }
@@ -83,12 +85,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let arch = options.arch.or_else(Arch::here);
     let arch = arch.context("there are no packages for this machine's processor: use --arch")?;
     let is_cross = Some(arch) != Arch::here();
-    expect_tools(is_cross.then_some(arch))?;
+    expect_tools(options.binary.is_none(), is_cross.then_some(arch))?;
+    let programs = build::target_directory().join("host-programs");
     let binary = match &options.binary {
         Some(binary) => std::path::absolute(binary)?,
-        None if is_cross => build::cross_quorate(&mut Progress::new(1), arch.machine())?,
-        None => build::quorate(&mut Progress::new(1))?,
+        None => with_host_programs(arch, &programs)?,
     };
+    let programs = options.binary.is_none().then_some(programs);
     // The help shows the program's name and the values of variables, and follows the width and colours that they set.
     let quorate = |arguments: &[&str]| {
         let mut command = Command::new(&binary);
@@ -103,31 +106,42 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         false => "packages".to_owned(),
     };
     let out = std::path::absolute(build::target_directory().join(folder))?;
-    write(&binary, arch, &quorate, &out, true)?;
+    write(&binary, programs.as_deref(), arch, &quorate, &out, true)?;
     println!("{}", out.display());
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails with the command that installs what is missing. `cross`: the processor, if it is not this machine's.
-fn expect_tools(cross: Option<Arch>) -> Result<()> {
+/// Builds the programs for hosts into `prefix`, and then the operator's program with their hashes.
+fn with_host_programs(arch: Arch, prefix: &Path) -> Result<PathBuf> {
+    let mut progress = Progress::open();
+    let mut programs = Vec::new();
+    for machine in Arch::ALL.map(Arch::machine) {
+        programs.push((machine, build::quorate_for(&mut progress, machine, None)?));
+    }
+    let native = programs
+        .iter()
+        .find(|(machine, _)| *machine == std::env::consts::ARCH);
+    let (_, native) = native.context("packages are built on x86-64 or arm64")?;
+    let pins = operator::pin(prefix, native, &programs)?;
+    build::quorate_for(&mut progress, arch.machine(), Some(&pins))
+}
+
+/// Fails with the command that installs what is missing. `emulated`: the packages' processor, if it is not this machine's.
+fn expect_tools(builds: bool, emulated: Option<Arch>) -> Result<()> {
     let missing = TOOLS.iter().filter(|(tool, _)| !machine::on_path(tool));
     let mut missing: Vec<_> = missing.map(|(_, package)| (*package).to_owned()).collect();
-    if let Some(arch) = cross {
+    for arch in Arch::ALL
+        .into_iter()
+        .filter(|arch| builds && Some(*arch) != Arch::here())
+    {
         let (name, debian) = (arch.machine(), arch.debian());
         if !machine::on_path(&format!("{name}-linux-gnu-gcc")) {
             let name = name.replace('_', "-");
             missing.push(format!("gcc-{name}-linux-gnu libc6-dev-{debian}-cross"));
         }
-        if !machine::on_path(&format!("qemu-{name}")) {
-            missing.push("qemu-user".to_owned());
-        }
-        let triple = format!("{name}-unknown-linux-gnu");
-        let print = ["--print", "target-libdir", "--target", &triple];
-        let libraries = output(Command::new("rustc").args(print))?;
-        ensure!(
-            Path::new(libraries.trim()).is_dir(),
-            "Rust's target is missing; run: rustup target add {triple}"
-        );
+    }
+    if emulated.is_some_and(|arch| !machine::on_path(&format!("qemu-{}", arch.machine()))) {
+        missing.push("qemu-user".to_owned());
     }
     ensure!(
         missing.is_empty(),
@@ -137,8 +151,10 @@ fn expect_tools(cross: Option<Arch>) -> Result<()> {
     Ok(())
 }
 
+/// `programs`: the prefix with the programs for hosts.
 fn write(
     binary: &Path,
+    programs: Option<&Path>,
     arch: Arch,
     quorate: &Quorate<'_>,
     out: &Path,
@@ -174,6 +190,25 @@ fn write(
     };
     let tool = |words: &[&str]| output(Command::new(words[0]).args(&words[1..]).current_dir(out));
     put("usr/bin/quorate", &program, 0o755)?;
+    let folder = operator::FOLDER;
+    for file in programs
+        .map(|prefix| fs::read_dir(prefix.join(folder)))
+        .transpose()?
+        .into_iter()
+        .flatten()
+    {
+        let file = file?;
+        let name = format!("usr/{folder}/{}", file.file_name().display());
+        put(
+            &name,
+            &fs::read(file.path())?,
+            if name.ends_with("/pins") {
+                0o644
+            } else {
+                0o755
+            },
+        )?;
+    }
     for (name, text) in files {
         put(&format!("usr/{name}"), text.as_bytes(), 0o644)?;
     }
@@ -196,10 +231,12 @@ fn write(
         "tree",
         &deb,
     ])?;
-    let rpm = with_rpm.then(|| rpm(out, arch)).transpose()?;
+    let rpm = with_rpm
+        .then(|| rpm(out, arch, programs.is_some()))
+        .transpose()?;
     // The tarball is for `/usr/local`.
     put(&format!("usr/{UNIT}"), local_unit.as_bytes(), 0o644)?;
-    tool(&[
+    let mut tar = vec![
         "tar",
         "--owner=0",
         "--group=0",
@@ -211,7 +248,9 @@ fn write(
         "bin",
         "lib",
         "share",
-    ])?;
+    ];
+    tar.extend(programs.map(|_| "libexec"));
+    tool(&tar)?;
     let mut sums = vec!["sha256sum", &deb, &tarball];
     sums.extend(rpm.as_deref());
     fs::write(out.join("SHA256SUMS"), tool(&sums)?)?;
@@ -219,7 +258,7 @@ fn write(
 }
 
 /// Packs `tree/usr` in `out` as an RPM, and returns the name of the file.
-fn rpm(out: &Path, arch: Arch) -> Result<String> {
+fn rpm(out: &Path, arch: Arch, has_programs: bool) -> Result<String> {
     // RPM allows no hyphen, and sorts a version with `~` before its release.
     let version = VERSION.replace('-', "~");
     let name = format!("quorate-{version}-1.{}.rpm", arch.machine());
@@ -249,6 +288,7 @@ cp -a \"$QUORATE_TREE/usr\" \"$RPM_BUILD_ROOT\"
 %files
 %defattr(-,root,root,-)
 /usr/bin/quorate
+{programs}
 /usr/{UNIT}
 {completions}
 %doc /usr/share/man/man1/*
@@ -257,6 +297,11 @@ cp -a \"$QUORATE_TREE/usr\" \"$RPM_BUILD_ROOT\"
 %license /usr/share/doc/quorate/LICENSE-*
 ",
         license = env!("CARGO_PKG_LICENSE"),
+        programs = if has_programs {
+            format!("/usr/{}", operator::FOLDER)
+        } else {
+            String::new()
+        },
         completions = completions.join("\n"),
     );
     let work = out.join("rpmbuild");
@@ -303,8 +348,16 @@ mod tests {
             })
         };
         let with_rpm = machine::on_path("rpmbuild");
+        let programs = build::target_directory().join("tmp/package-programs");
+        fs::create_dir_all(programs.join(operator::FOLDER)).unwrap();
+        fs::copy(
+            "/bin/echo",
+            programs.join(operator::FOLDER).join("quorate-x86_64"),
+        )
+        .unwrap();
         write(
             Path::new("/bin/echo"),
+            Some(&programs),
             Arch::here().unwrap(),
             &quorate,
             &out,
@@ -315,7 +368,7 @@ mod tests {
             |script| output(Command::new("sh").args(["-ec", script]).current_dir(&out)).unwrap();
         let printed = sh(
             "sha256sum --quiet -c SHA256SUMS; dpkg-deb -x *.deb deb; mkdir tar; tar -C tar -xf *.tar.gz; \
-             diff -r -x '*.service' deb/usr tar; tar/bin/quorate runs; cat tar/share/bash-completion/completions/quorate; \
+             diff -r -x '*.service' deb/usr tar; tar/bin/quorate $(tar/libexec/quorate/quorate-x86_64 runs); cat tar/share/bash-completion/completions/quorate; \
              cat deb/usr/lib/systemd/system/* tar/lib/systemd/system/*; zcat tar/share/man/man1/quorate.1.gz | grep -x 'Does things'",
         );
         assert_eq!(

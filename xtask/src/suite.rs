@@ -33,13 +33,14 @@ pub enum Check {
     Collection,
     Terraform,
     OpenTofu,
+    MacOs,
 }
 
 /// The name of the job with the tests of all crates.
 pub const UNIT: &str = "unit";
 
 #[rustfmt::skip]
-const CHECKS: [(Check, &str, Tier, &str); 7] = [
+const CHECKS: [(Check, &str, Tier, &str); 8] = [
     (Check::Lints, "lints", Tier::Main, "formats, linters, licences, and the plugins of the Ansible collection"),
     (Check::Unit, UNIT, Tier::Main, "the tests of all crates, and the scripts over the simulated cluster"),
     (Check::Simulated, "simulated", Tier::Full, "whole runs in the simulated cluster, and a few seeds of random faults"),
@@ -47,6 +48,7 @@ const CHECKS: [(Check, &str, Tier, &str); 7] = [
     (Check::Collection, "collection", Tier::Full, "all plays of the Ansible collection without hosts, with two versions of Ansible"),
     (Check::Terraform, "terraform", Tier::Full, "the Terraform modules, and their examples against a stand-in for AWS"),
     (Check::OpenTofu, "opentofu", Tier::Release, "the same with OpenTofu"),
+    (Check::MacOs, "macos", Tier::Release, "the operator's program compiles and links for macOS"),
 ];
 
 /// What a job does.

@@ -14,6 +14,7 @@ use crate::{
     durations::{self, Durations},
     live::{self, Need},
     machine::{self, Machine},
+    operator,
     progress::{Progress, seconds},
     runs::Runs,
     suite::{self, Check, Job, SHARD_MAX, Shard, Tier, Work},
@@ -250,6 +251,9 @@ impl Test<'_> {
             Check::Collection => self.whole_collection(),
             Check::Terraform => self.terraform(terraform::Tier::Terraform),
             Check::OpenTofu => self.terraform(terraform::Tier::OpenTofu),
+            Check::MacOs => {
+                operator::for_macos(&mut self.progress).map(|()| self.tally.add(1, 0, 0))
+            }
         }?;
         let passed = self.tally.passed - before.passed;
         let not_passed = self.tally.failed - before.failed + self.tally.skipped - before.skipped;

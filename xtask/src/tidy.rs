@@ -54,12 +54,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("quorate-infra", &["quorate-plan", "quorate-aws"]),
     (
         "quorate-drill",
-        &[
-            "quorate-plan",
-            "quorate-exec",
-            "quorate-local",
-            "quorate-kube",
-        ],
+        &["quorate-plan", "quorate-exec", "quorate-kube"],
     ),
     // The model is built with a profile of its own, so each dependency is compiled once more.
     ("quorate-testkit", &["quorate-plan", "quorate-exec"]),

@@ -4,12 +4,15 @@
 pub mod age_header;
 pub mod archive;
 pub mod bucket;
+pub mod format_1;
 mod hashed;
 pub mod keys;
 mod partial;
+mod secrets_check;
 mod space;
 pub mod store;
 
 pub use hashed::Hashed;
 pub use partial::Partial;
+pub use secrets_check::SecretsCheck;
 pub use space::has_room;

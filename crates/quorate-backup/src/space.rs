@@ -16,7 +16,8 @@ pub fn has_room(file: impl AsFd, bytes: u64) -> io::Result<()> {
     let Some(disk) = fstatvfs(file).ok().filter(|disk| disk.blocks() > 0) else {
         return Ok(());
     };
-    let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
+    #[allow(clippy::useless_conversion, reason = "it has 32 bits on macOS")]
+    let free_bytes = u64::from(disk.blocks_available()).saturating_mul(disk.fragment_size());
     if free_bytes.saturating_sub(bytes) >= RESERVE_BYTES {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 use std::{
     fs::{self, File, OpenOptions, Permissions},
     io::{self, Write as _},
-    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown, symlink},
     path::{Path, PathBuf},
     process,
     sync::atomic::{AtomicU64, Ordering},
@@ -23,6 +23,22 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut new = Replacement::begin(path)?;
     new.file().write_all(bytes)?;
     new.finish(mode)
+}
+
+/// Replaces the content of an existing file, and keeps its mode and owner. If the path is a link, replaces its target.
+///
+/// # Errors
+/// Like [`replace`].
+pub fn replace_content(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let about = fs::metadata(path)?;
+    let mut new = Replacement::begin(&fs::canonicalize(path)?)?;
+    new.file().write_all(bytes)?;
+    match fchown(new.file(), Some(about.uid()), Some(about.gid())) {
+        // Without root rights, the file already has the correct owner.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+        result => result?,
+    }
+    new.finish(about.mode() & 0o7777)
 }
 
 /// Makes `path` a symbolic link to `target`. Replaces an existing file or link.

@@ -21,7 +21,7 @@ pub enum DrillError {
     Host(HostError),
     /// A local host could not be stopped or started.
     #[error(transparent)]
-    Local(#[from] quorate_local::Error),
+    Local(Box<dyn std::error::Error + Send + Sync>),
     /// The fault did not show.
     #[error("the fault had no effect: {0}")]
     NoEffect(String),

@@ -195,7 +195,7 @@ impl<'a, H: DrillHosts, I: Infra> Experiment<'a, H, I> {
         );
         let injector = Injector {
             hosts,
-            local: runner.local.as_ref(),
+            local: runner.local.as_deref(),
             victims: &self.victims,
             injection,
         };

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use quorate_exec::{DrillHosts, HostError};
-use quorate_local::{HostName, Power};
 use quorate_plan::{
     NodeName,
     drill::{DrillCall, DrillReply, Effect, Injection, Reverted},
@@ -16,9 +15,32 @@ use crate::DrillError;
 /// A forced reboot first writes the disk's cache.
 const REBOOTS_WITHIN: Duration = Duration::from_secs(60);
 
+/// What to do with a local host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Switch {
+    /// Stop it abruptly.
+    PowerOff,
+    /// Start it.
+    PowerOn,
+    /// Pause all its processes.
+    Freeze,
+    /// Resume them.
+    Thaw,
+}
+
+/// The power switches of local hosts.
+pub trait PowerSwitches {
+    /// Switches these hosts at the same time, and verifies that.
+    fn switch<'a>(
+        &'a self,
+        switch: Switch,
+        nodes: &'a [NodeName],
+    ) -> LocalBoxFuture<'a, Result<(), DrillError>>;
+}
+
 pub(crate) struct Injector<'a, H> {
     pub(crate) hosts: &'a H,
-    pub(crate) local: Option<&'a quorate_local::Cluster>,
+    pub(crate) local: Option<&'a dyn PowerSwitches>,
     pub(crate) victims: &'a [NodeName],
     pub(crate) injection: Injection,
 }
@@ -29,13 +51,9 @@ impl<H: DrillHosts> Injector<'_, H> {
         let (began, effect) = (Instant::now(), self.injection.fault.effect());
         match (effect, self.local) {
             (Effect::PowerOff(_), Some(local)) => {
-                self.switch(local, Power::Off, async |host| local.power_off(host).await)
-                    .await?
+                local.switch(Switch::PowerOff, self.victims).await?
             }
-            (Effect::FreezeHost, Some(local)) => {
-                self.switch(local, Power::Frozen, async |host| local.freeze(host).await)
-                    .await?
-            }
+            (Effect::FreezeHost, Some(local)) => local.switch(Switch::Freeze, self.victims).await?,
             _ => {
                 return match self
                     .call(DrillCall::Inject(Box::new(self.injection.clone())))
@@ -54,15 +72,9 @@ impl<H: DrillHosts> Injector<'_, H> {
     pub(crate) async fn revert(&self) -> Result<Reverted, DrillError> {
         match (self.injection.fault.effect(), self.local) {
             (Effect::PowerOff(_), Some(local)) => {
-                self.switch(local, Power::Running, async |host| {
-                    local.power_on(host).await
-                })
-                .await?
+                local.switch(Switch::PowerOn, self.victims).await?
             }
-            (Effect::FreezeHost, Some(local)) => {
-                self.switch(local, Power::Running, async |host| local.thaw(host).await)
-                    .await?
-            }
+            (Effect::FreezeHost, Some(local)) => local.switch(Switch::Thaw, self.victims).await?,
             (Effect::Reboot, _) => {}
             _ => return self.revert_on_host().await,
         }
@@ -112,33 +124,5 @@ impl<H: DrillHosts> Injector<'_, H> {
         Err(DrillError::NoEffect(
             "the host has not begun to reboot, and may still do so".into(),
         ))
-    }
-
-    /// Switches all hosts at the same time, and verifies that.
-    async fn switch(
-        &self,
-        local: &quorate_local::Cluster,
-        wanted: Power,
-        switch: impl AsyncFn(&HostName) -> Result<(), quorate_local::Error>,
-    ) -> Result<(), DrillError> {
-        let hosts = self
-            .victims
-            .iter()
-            .map(|node| node.as_str().parse())
-            .collect::<Result<Vec<HostName>, _>>()
-            .map_err(quorate_local::Error::from)?;
-        join_all(hosts.iter().map(|host| switch(host)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-        match local
-            .powers()
-            .await?
-            .into_iter()
-            .find(|(host, power)| hosts.contains(&host.name) && *power != wanted)
-        {
-            Some((host, power)) => Err(DrillError::NoEffect(format!("{} is {power}", host.name))),
-            None => Ok(()),
-        }
     }
 }

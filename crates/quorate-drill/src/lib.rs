@@ -19,5 +19,6 @@ mod witness;
 mod workload;
 
 pub use error::DrillError;
+pub use injector::{PowerSwitches, Switch};
 pub use routes::Access;
 pub use runner::{Drill, Runner};

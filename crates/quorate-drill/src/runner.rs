@@ -91,7 +91,7 @@ pub struct Runner<'a, H, I> {
     /// Its hosts.
     pub world: &'a Environment<H, I>,
     /// Their power switches, if they are local.
-    pub local: Option<quorate_local::Cluster>,
+    pub local: Option<Box<dyn crate::PowerSwitches>>,
     /// Its API.
     pub access: Access,
     /// The options that select this cluster in a command.

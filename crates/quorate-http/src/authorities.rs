@@ -25,10 +25,12 @@ pub enum Authorities {
 }
 
 /// The CA files of the distributions that Quorate supports.
-const SYSTEM: [&str; 3] = [
+const SYSTEM: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
+    // macOS and Alpine.
+    "/etc/ssl/cert.pem",
 ];
 
 impl Authorities {

@@ -72,15 +72,13 @@ use quorate_base::utc;
 
 pub use backup::{
     scheduled::{after_scheduled, run_scheduled},
-    secrets::SecretsCheck,
     transfer::{receive_archive, send_archive},
     trial::try_restore,
 };
 pub use drill::revert_fault;
 pub use durable::FileError;
 pub use frame::FrameError;
-pub use off_host::{BackupContents, BackupError, read_backup, send_backup};
+pub use off_host::send_backup;
 pub use paths::Paths;
 pub use pull::pull_images;
 pub use serve::{ServeError, keep_memory_private, run, serve};
-pub use servers::replace as replace_file;

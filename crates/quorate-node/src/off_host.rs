@@ -1,18 +1,8 @@
 //! Transfers the backup of a conversion from its host. [`send_backup`] runs on the host, and writes the same archive as `quorate backup create`.
-//! [`read_backup`] opens format 1, the uncompressed tar file that earlier releases sent.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    io::{self, Read, Write},
-    os::unix::fs::DirBuilderExt as _,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, io::Write, path::PathBuf};
 
-use quorate_backup::archive::{self, Entry, SNAPSHOT};
-use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_plan::observation::Backup;
-use serde::Serialize;
+use quorate_backup::archive;
 
 use crate::{
     backup::{
@@ -21,44 +11,12 @@ use crate::{
     },
     durable::{self, FileError},
     error::ActionError,
-    facts::{self, CONVERSION_BACKUP, NOTE, kept},
+    facts::{self, CONVERSION_BACKUP, kept},
     paths::Paths,
-    shown,
 };
 
 /// The record of the last complete transfer. The host compares the operator's receipt with it.
 const OFFER: &str = "offer.json";
-
-/// Length of the hash at the end of a snapshot, in bytes.
-const SUM_BYTES: u64 = 32;
-
-/// Maximum size of a record in an archive, in bytes.
-const NOTE_BYTES_MAX: u64 = 8 << 20;
-
-/// Why a backup of format 1 was not opened. The message never contains its content.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BackupError {
-    /// The snapshot on the disk differs from the verified one.
-    #[error(
-        "etcd's snapshot is damaged: expected the hash {expected}, found {seen}; look at that host's disk"
-    )]
-    Snapshot {
-        /// The hash in the record, as hex.
-        expected: String,
-        /// The hash of the file, as hex.
-        seen: String,
-    },
-    /// The decrypted content is no backup, or an incomplete one.
-    #[error("the backup is incomplete: {0}")]
-    Senseless(String),
-    /// A file of this machine could not be used.
-    #[error(transparent)]
-    File(#[from] FileError),
-    /// Reading or writing the stream failed.
-    #[error("the transfer of the backup was interrupted")]
-    Stream(#[source] io::Error),
-}
 
 /// The last complete transfer from this host.
 pub(crate) fn offer(paths: &Paths) -> Result<Option<Offer>, FileError> {
@@ -122,157 +80,27 @@ fn originals(paths: &Paths) -> Result<BTreeMap<String, PathBuf>, FileError> {
     Ok(found)
 }
 
-/// Calculates the hash of a snapshot while it is read, and keeps the hash at its end.
-struct Summed<R> {
-    from: R,
-    /// Number of bytes before the hash at the end.
-    left: u64,
-    digest: Sha256,
-    end: Vec<u8>,
-}
-
-impl<R> Summed<R> {
-    fn new(from: R, bytes: u64) -> Self {
-        Self {
-            from,
-            left: bytes.saturating_sub(SUM_BYTES),
-            digest: Sha256::new(),
-            end: Vec::new(),
-        }
-    }
-}
-
-impl<R: Read> Read for Summed<R> {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        let read = self.from.read(to)?;
-        let hashed = usize::try_from(self.left).unwrap_or(usize::MAX).min(read);
-        self.digest.update(&to[..hashed]);
-        self.left -= hashed as u64;
-        if self.end.len() as u64 <= SUM_BYTES {
-            self.end.extend_from_slice(&to[hashed..read]);
-        }
-        Ok(read)
-    }
-}
-
-/// The content of a complete backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BackupContents {
-    /// The entries, in the order of the archive.
-    pub entries: Vec<Entry>,
-    /// Size in bytes and hash (hex) of etcd's snapshot. The hash matches both the one at its end and the one in the host's record.
-    pub snapshot: Option<(u64, String)>,
-}
-
-/// Reads a decrypted backup of format 1 completely, so that the result describes a complete backup. If `into` is set, extracts it to a new folder with
-/// that path.
-///
-/// # Errors
-/// See [`BackupError`]. The files that were extracted until then are useless.
-pub fn read_backup(opened: impl Read, into: Option<&Path>) -> Result<BackupContents, BackupError> {
-    if let Some(folder) = into {
-        fs::DirBuilder::new()
-            .mode(0o700)
-            .create(folder)
-            .map_err(FileError::new("make the folder", folder))?;
-    }
-    let mut archive = tar::Archive::new(opened);
-    let mut entries = Vec::new();
-    let mut note = None;
-    let mut snapshot = None;
-    for entry in archive.entries().map_err(BackupError::Stream)? {
-        let mut entry = entry.map_err(BackupError::Stream)?;
-        let path = entry.path().map_err(BackupError::Stream)?.into_owned();
-        let kind = entry.header().entry_type();
-        let bytes = if kind.is_file() { entry.size() } else { 0 };
-        entries.push(Entry {
-            path: shown::line(&path.to_string_lossy()),
-            bytes,
-            mode: entry.header().mode().map_err(BackupError::Stream)? & 0o7777,
-        });
-        if kind.is_file() && (path == Path::new(SNAPSHOT) || path == Path::new(NOTE)) {
-            let mut from = Summed::new(&mut entry, bytes);
-            if path == Path::new(NOTE) {
-                let mut text = Vec::new();
-                (&mut from)
-                    .take(NOTE_BYTES_MAX)
-                    .read_to_end(&mut text)
-                    .map_err(BackupError::Stream)?;
-                if let Some(folder) = into {
-                    durable::write(&folder.join(NOTE), &text, 0o600)?;
-                }
-                note = Some(
-                    serde_json::from_slice::<Backup>(&text)
-                        .map_err(|err| BackupError::Senseless(shown::line(&err.to_string())))?,
-                );
-                continue;
-            }
-            match into {
-                Some(folder) => {
-                    use std::os::unix::fs::OpenOptionsExt as _;
-                    let path = folder.join(SNAPSHOT);
-                    let mut file = fs::OpenOptions::new()
-                        .write(true)
-                        .create_new(true)
-                        .mode(0o600)
-                        .open(&path)
-                        .map_err(FileError::new("make", &path))?;
-                    io::copy(&mut from, &mut file).map_err(BackupError::Stream)?;
-                    file.sync_all().map_err(FileError::new("sync", &path))?;
-                }
-                None => drop(io::copy(&mut from, &mut io::sink()).map_err(BackupError::Stream)?),
-            }
-            let Summed { digest, end, .. } = from;
-            snapshot = Some((bytes, facts::hex(&digest.finalize()), facts::hex(&end)));
-        } else if let Some(folder) = into {
-            let inside = entry.unpack_in(folder).map_err(BackupError::Stream)?;
-            if !inside {
-                return Err(BackupError::Senseless(format!(
-                    "`{}` is outside the archive",
-                    shown::line(&path.to_string_lossy())
-                )));
-            }
-        }
-    }
-    // Read to the end: only age detects that data after the end of the archive is missing.
-    let mut opened = archive.into_inner();
-    io::copy(&mut opened, &mut io::sink()).map_err(BackupError::Stream)?;
-    let note = note.ok_or_else(|| BackupError::Senseless(format!("there is no `{NOTE}` in it")))?;
-    let snapshot = match (note.snapshot, snapshot) {
-        (None, None) => None,
-        (Some(noted), Some((bytes, seen, own))) => {
-            if seen != noted.sha256 || own != noted.sha256 || bytes != noted.bytes {
-                return Err(BackupError::Snapshot {
-                    expected: noted.sha256,
-                    seen,
-                });
-            }
-            Some((bytes, seen))
-        }
-        (Some(_), None) => {
-            return Err(BackupError::Senseless(format!(
-                "there is no `{SNAPSHOT}` in it"
-            )));
-        }
-        (None, Some(_)) => {
-            return Err(BackupError::Senseless(
-                "the snapshot is not listed in its metadata".into(),
-            ));
-        }
-    };
-    Ok(BackupContents { entries, snapshot })
-}
-
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+    use std::{
+        io,
+        os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
+        path::Path,
+    };
 
-    use quorate_backup::keys::{self, Identities, KeyError};
+    use quorate_backup::{
+        archive::SNAPSHOT,
+        format_1::{BackupError, read_backup},
+        keys::{self, Identities, KeyError},
+    };
+    use quorate_base::sha256::{Digest as _, Sha256};
     use quorate_plan::wire::BACKUP_PART_BYTES_MAX;
 
     use super::*;
-    use crate::testing::{self, Machine};
+    use crate::{
+        facts::NOTE,
+        testing::{self, Machine},
+    };
 
     fn snapshot() -> (Vec<u8>, String) {
         // Longer than a part, and than a chunk of age.

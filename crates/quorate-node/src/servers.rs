@@ -1,13 +1,8 @@
 //! Replaces the servers in kubeconfigs, and nothing else in the files.
 
-use std::{
-    fs,
-    io::{ErrorKind, Write as _},
-    os::unix::fs::{MetadataExt as _, fchown},
-    path::Path,
-};
+use std::path::Path;
 
-use quorate_base::file::Replacement;
+use quorate_base::file;
 use quorate_kube::KubeconfigError;
 use zeroize::Zeroizing;
 
@@ -35,34 +30,16 @@ pub(crate) fn switch(path: &Path, to: impl Fn(&str) -> Option<String>) -> Result
     if *new == *text {
         return Ok(false);
     }
-    replace(path, new.as_bytes())?;
+    file::replace_content(path, new.as_bytes()).map_err(FileError::new("write", path))?;
     Ok(true)
-}
-
-/// Replaces the content of a file, and keeps its mode and owner.
-///
-/// # Errors
-/// If it cannot be written.
-pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let meta = fs::metadata(path).map_err(FileError::new("look at", path))?;
-    // If the path is a link, replace its target and keep the link.
-    let place = fs::canonicalize(path).map_err(FileError::new("follow", path))?;
-    let write = || {
-        let mut new = Replacement::begin(&place)?;
-        new.file().write_all(bytes)?;
-        match fchown(new.file(), Some(meta.uid()), Some(meta.gid())) {
-            // Without root rights, the file already has the correct owner.
-            Err(err) if err.kind() == ErrorKind::PermissionDenied => {}
-            result => result?,
-        }
-        new.finish(meta.mode() & 0o7777)
-    };
-    write().map_err(FileError::new("write", &place))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::{
+        fs,
+        os::unix::fs::{MetadataExt as _, PermissionsExt as _},
+    };
 
     use super::*;
     use crate::testing;

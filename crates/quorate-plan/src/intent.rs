@@ -32,7 +32,7 @@ pub struct Intent {
     pub bundle: BundleRef,
     /// Hash of the `quorate` binary on the hosts. Units that run the binary contain the hash.
     pub binary: String,
-    /// The same by processor, as `uname -m` names it, if the operator has several binaries. `binary` is one of them.
+    /// The same by processor, as `uname -m` names it, if the operator has several binaries. `binary` is the first of them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub binaries: BTreeMap<String, String>,
     /// The goal of the command.
@@ -90,7 +90,7 @@ impl Intent {
             spec,
             bundle,
             binary,
-            binaries,
+            binaries: _,
             goal,
             accepted,
             removed_from_spec: _,
@@ -98,9 +98,7 @@ impl Intent {
             own_recipients: _,
             whole: _,
         } = self;
-        // `binary` depends on the operator's own processor.
-        let build = binaries.values().next().unwrap_or(binary);
-        (spec, bundle, build, goal, accepted)
+        (spec, bundle, binary, goal, accepted)
     }
 
     fn digest(&self) -> String {

@@ -2,11 +2,15 @@
 //!
 //! Start at [`SshHosts`] and [`Machines`].
 
+#[cfg(all(target_os = "linux", feature = "local"))]
+pub mod local;
 pub mod machines;
 pub mod nlb;
 pub mod ssh;
 
-pub use machines::{LocalMachines, Machines};
+#[cfg(all(target_os = "linux", feature = "local"))]
+pub use local::LocalMachines;
+pub use machines::Machines;
 pub use nlb::Nlb;
 pub use ssh::{
     Backups, Control, HostKeys, NodeBinaries, NodeBinary, RestoreSource, SshAccess, SshFailure,

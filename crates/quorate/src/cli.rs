@@ -102,22 +102,24 @@ impl Cli {
     /// Parses a command line. The commands that run on hosts have a small parser: the tree of all commands would delay each session, and stay in
     /// the load balancer's heap. Help and errors always come from the complete one.
     pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        let Ok(HostCli { command, global }) = HostCli::try_parse_from(arguments) else {
-            let mut arguments = arguments.to_vec();
-            if arguments.get(1).is_some_and(|first| first == "help") {
-                arguments.remove(1);
-                arguments.push("--help".into());
-            }
-            return Self::from_arg_matches(&Self::tree().try_get_matches_from(arguments)?);
-        };
-        let command = match command {
-            HostCommand::Lb(command) => Command::Lb(command),
-            HostCommand::Node(command) => Command::Node(command),
-        };
-        Ok(Self { command, global })
+        #[cfg(linux)]
+        if let Ok(HostCli { command, global }) = HostCli::try_parse_from(arguments) {
+            let command = match command {
+                HostCommand::Lb(command) => Command::Lb(command),
+                HostCommand::Node(command) => Command::Node(command),
+            };
+            return Ok(Self { command, global });
+        }
+        let mut arguments = arguments.to_vec();
+        if arguments.get(1).is_some_and(|first| first == "help") {
+            arguments.remove(1);
+            arguments.push("--help".into());
+        }
+        Self::from_arg_matches(&Self::tree().try_get_matches_from(arguments)?)
     }
 }
 
+#[cfg(linux)]
 #[derive(Parser)]
 struct HostCli {
     #[command(subcommand)]
@@ -126,6 +128,7 @@ struct HostCli {
     global: GlobalArguments,
 }
 
+#[cfg(linux)]
 #[derive(Subcommand)]
 enum HostCommand {
     #[command(subcommand)]
@@ -170,7 +173,10 @@ pub struct GlobalArguments {
     reason = "the help of a command is written at its arguments"
 )]
 pub enum Command {
+    #[cfg(linux)]
     Quickstart(commands::quickstart::Arguments),
+    #[cfg(not(linux))]
+    Quickstart(commands::needs_linux::Arguments),
     Init(commands::init::Arguments),
     Validate(commands::validate::Arguments),
     Plan(commands::plan::Arguments),
@@ -190,7 +196,10 @@ pub enum Command {
     Certs(commands::certs::Command),
     Status(commands::status::Arguments),
     Kubeconfig(commands::kubeconfig::Arguments),
+    #[cfg(linux)]
     Destroy(commands::destroy::Arguments),
+    #[cfg(not(linux))]
+    Destroy(commands::needs_linux::Arguments),
     Trust(commands::trust::Arguments),
     #[command(subcommand)]
     Backup(commands::backup::Command),
@@ -198,10 +207,16 @@ pub enum Command {
     Recover(commands::recover::Arguments),
     #[command(subcommand)]
     Bundle(commands::bundle::Command),
+    #[cfg(linux)]
     #[command(subcommand)]
     Local(commands::local::Command),
+    #[cfg(not(linux))]
+    Local(commands::needs_linux::Arguments),
+    #[cfg(linux)]
     #[command(subcommand)]
     Lb(commands::lb::Command),
+    #[cfg(not(linux))]
+    Lb(commands::needs_linux::Arguments),
     #[command(subcommand)]
     Drill(commands::drill::Command),
     #[command(subcommand)]
@@ -224,6 +239,7 @@ pub enum Command {
     Schema(commands::schema::Arguments),
     Completion(commands::completion::Arguments),
     Version(commands::version::Arguments),
+    #[cfg(linux)]
     #[command(subcommand, hide = true)]
     Node(commands::node::Command),
 }

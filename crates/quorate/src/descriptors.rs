@@ -2,8 +2,13 @@
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Enough for thousands of hosts. Not the maximum, because some child processes close every descriptor up to the limit.
-const WANTED: u64 = 1 << 16;
+/// Enough for thousands of hosts. Not the maximum, because some child processes close every descriptor up to the limit. macOS may refuse
+/// more than its `OPEN_MAX`.
+const WANTED: u64 = if cfg!(target_os = "macos") {
+    10_240
+} else {
+    1 << 16
+};
 
 /// Raises the limit as far as necessary and allowed. If that fails, a large cluster gets an error with the file that could not be opened.
 pub(crate) fn allow_many() {

@@ -37,6 +37,23 @@ impl Failure {
         Self::new(Exit::Usage, message)
     }
 
+    /// Something needs the parts that only a build for Linux has.
+    pub fn needs_linux(what: &str) -> Self {
+        Self::usage(format!(
+            "{what} needs Linux, and this build of Quorate only manages other hosts"
+        ))
+        .hint("run it with Quorate for Linux, on a server or in a virtual machine")
+    }
+
+    /// # Errors
+    /// [`Self::needs_linux`], in a build without these parts.
+    pub fn unless_linux(what: &str) -> Result<(), Self> {
+        match cfg!(linux) {
+            true => Ok(()),
+            false => Err(Self::needs_linux(what)),
+        }
+    }
+
     /// Creates a failure without a message, because everything has already been printed.
     pub fn silent(exit: Exit) -> Self {
         Self::new(exit, "")

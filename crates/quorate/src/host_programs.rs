@@ -26,7 +26,7 @@ pub fn are_missing() -> bool {
     !cfg!(linux) && PINS.get().is_none()
 }
 
-/// The programs, with that for this machine's processor first. They are read only once, because they are large. With `control`, their hashes are also
+/// The programs, sorted by processor. They are read only once, because they are large. With `control`, their hashes are also
 /// kept for later commands.
 ///
 /// # Errors
@@ -121,7 +121,7 @@ fn pinned(
             }
         }
     }
-    all.sort_by_key(|binary| binary.processor() != std::env::consts::ARCH);
+    all.sort_by_key(NodeBinary::processor);
     NodeBinaries::new(all).ok_or_else(|| {
         wrong("this program was built with an empty list of programs for hosts".into())
     })
@@ -153,7 +153,7 @@ mod tests {
         let both = read("abc").unwrap();
         assert_eq!(
             (both.all().len(), both.all()[0].processor()),
-            (2, std::env::consts::ARCH)
+            (2, "aarch64")
         );
         assert!(read("def").unwrap_err().contains("are from `abc`"));
         install("aarch64", 183, 2);

@@ -18,6 +18,8 @@ pub mod fence_file;
 pub mod host_programs;
 pub mod interrupts;
 pub mod known;
+#[cfg_attr(not(linux), path = "local_hosts/absent.rs")]
+mod local_hosts;
 mod official;
 pub mod reach;
 pub mod reference;
@@ -51,6 +53,7 @@ pub fn run() -> ExitCode {
     quorate_base::timeouts::set_scale(cli.global.timeout_scale);
     let mut runtime = match cli.command {
         // The load balancer's health checks need a thread without other work. Forwarding uses separate threads.
+        #[cfg(linux)]
         Command::Lb(commands::lb::Command::Run(_)) => runtime::Builder::new_current_thread(),
         _ => runtime::Builder::new_multi_thread(),
     };
@@ -108,9 +111,18 @@ async fn command(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     match command {
+        #[cfg(linux)]
         Command::Quickstart(arguments) => {
             commands::quickstart::run(arguments, console, reach).await
         }
+        #[cfg(not(linux))]
+        Command::Quickstart(_) => Err(Failure::needs_linux("`quorate quickstart`")),
+        #[cfg(not(linux))]
+        Command::Destroy(_) => Err(Failure::needs_linux("`quorate destroy`")),
+        #[cfg(not(linux))]
+        Command::Local(_) => Err(Failure::needs_linux("`quorate local`")),
+        #[cfg(not(linux))]
+        Command::Lb(_) => Err(Failure::needs_linux("`quorate lb`")),
         Command::Init(arguments) => commands::init::run(arguments, console),
         Command::Validate(arguments) => commands::validate::run(arguments, console, reach),
         Command::Plan(arguments) => commands::plan::run(arguments, console, reach).await,
@@ -132,15 +144,19 @@ async fn command(
         Command::Certs(command) => commands::certs::run(command, console, reach).await,
         Command::Status(arguments) => commands::status::run(arguments, console, reach).await,
         Command::Kubeconfig(arguments) => commands::kubeconfig::run(arguments, console).await,
+        #[cfg(linux)]
         Command::Destroy(arguments) => commands::destroy::run(arguments, console).await,
         Command::Trust(arguments) => commands::trust::run(arguments, console).await,
         Command::Backup(command) => commands::backup::run(command, console, reach).await,
         Command::Restore(arguments) => commands::restore::run(arguments, console, reach).await,
         Command::Recover(arguments) => commands::recover::run(arguments, console, reach).await,
         Command::Bundle(command) => commands::bundle::run(command, console).await,
+        #[cfg(linux)]
         Command::Local(command) => commands::local::run(command, console).await,
+        #[cfg(linux)]
         Command::Lb(command) => commands::lb::run(command, console).await,
         Command::Drill(command) => Box::pin(commands::drill::run(command, console)).await,
+        #[cfg(linux)]
         Command::Node(command) => commands::node::run(command, console).await,
         Command::Lint(command) => commands::lint::run(command, console, reach).await,
         Command::Infra(command) => commands::infra::run(command, console, reach).await,

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    net::IpAddr,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
@@ -14,21 +13,19 @@ use quorate_backup::{
 use quorate_base::utc;
 use quorate_exec::{Environment, Hosts, Infra, etcd_devices, look_for};
 use quorate_infra::terraform_cli;
-use quorate_local::Local;
 use quorate_plan::{
     Acceptance, Goal, Intent, NodeName,
     spec::{Inventory, Machine, Provider},
     wire::BackupOrder,
 };
-use quorate_providers::{
-    Control, LocalMachines, Machines, Nlb, SshAccess, SshHosts, SshSettings, Way,
-};
+use quorate_providers::{Control, Machines, Nlb, SshAccess, SshHosts, SshSettings, Way};
 
 use crate::{
     cluster::{self, ClusterFile},
     console::Console,
     exit::Exit,
     failure::Failure,
+    local_hosts,
     state::Directories,
 };
 
@@ -171,21 +168,7 @@ impl Reach for Ssh {
     async fn changes_here(&self, cluster: &ClusterFile) -> Result<Vec<String>, Failure> {
         match &cluster.spec.provider {
             Provider::Ssh | Provider::Terraform { .. } => Ok(Vec::new()),
-            Provider::Local { subnet, .. } => {
-                let name = cluster.spec.name.as_str().parse();
-                let name = name.map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-                let (local, mut spec) = (local()?, quorate_local::ClusterSpec::new(name));
-                spec.subnet = subnet.parse().ok();
-                local.expect_free_subnet(&spec).await.map_err(|error| {
-                    Failure::from_error(Exit::Usage, &error)
-                        .hint("set `provider.subnet` in the cluster file to a /24 that this machine does not use")
-                })?;
-                let changes = local
-                    .machine_changes(&spec)
-                    .await
-                    .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
-                Ok(changes.iter().map(ToString::to_string).collect())
-            }
+            Provider::Local { subnet, .. } => local_hosts::changes_here(cluster, subnet).await,
         }
     }
 
@@ -194,7 +177,7 @@ impl Reach for Ssh {
         cluster: &ClusterFile,
     ) -> Result<BTreeMap<NodeName, Machine>, Failure> {
         match cluster.spec.provider {
-            Provider::Local { .. } => running_locally(cluster).await,
+            Provider::Local { .. } => local_hosts::running(cluster).await,
             Provider::Ssh | Provider::Terraform { .. } => Ok(BTreeMap::new()),
         }
     }
@@ -207,14 +190,7 @@ impl Reach for Ssh {
         cluster.state().make()?;
         let bundle = cluster.bundle_folder();
         let (ways, infra) = match cluster.spec.provider {
-            Provider::Local { .. } => {
-                let machines = LocalMachines::new(local()?, intent, bundle.as_deref())
-                    .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
-                machines
-                    .expect_system()
-                    .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-                (machines.ways(), Machines::Local(Box::new(machines)))
-            }
+            Provider::Local { .. } => local_hosts::machines(intent, bundle.as_deref())?,
             Provider::Ssh | Provider::Terraform { .. } => {
                 let nlb = Nlb::of(&intent.spec, quorate_aws::Options::of_process())
                     .await
@@ -243,14 +219,6 @@ impl Reach for Ssh {
     }
 }
 
-/// The local hosts on this machine.
-///
-/// # Errors
-/// If the environment specifies an unusable folder.
-pub fn local() -> Result<Local, Failure> {
-    Local::from_env(None).map_err(|error| Failure::from_error(Exit::Usage, &error))
-}
-
 fn given_ways(cluster: &ClusterFile, intent: &Intent) -> BTreeMap<NodeName, Way> {
     let cluster = Arc::new(cluster.clone());
     intent
@@ -265,45 +233,6 @@ fn given_ways(cluster: &ClusterFile, intent: &Intent) -> BTreeMap<NodeName, Way>
         .collect()
 }
 
-/// Running local hosts with names like `cp-1` that are not in the cluster file. A host that is off was either removed from the cluster, or is a
-/// failed member that this operator has added and therefore knows.
-async fn running_locally(cluster: &ClusterFile) -> Result<BTreeMap<NodeName, Machine>, Failure> {
-    let name = cluster.spec.name.as_str();
-    let name = name
-        .parse()
-        .map_err(|error: quorate_local::BadName| Failure::from_error(Exit::Usage, &error))?;
-    let hosts = match local()?.open(&name) {
-        Ok(local) => local.powers().await,
-        Err(quorate_local::Error::NoSuchCluster { .. }) => return Ok(BTreeMap::new()),
-        Err(error) => Err(error),
-    }
-    .map_err(|error| Failure::from_error(Exit::Unknown, &error))?;
-    Ok(hosts
-        .into_iter()
-        .filter(|(_, power)| *power != quorate_local::Power::Off)
-        .filter_map(|(host, _)| {
-            let node: NodeName = host.name.as_str().parse().ok()?;
-            let number = node.as_str().strip_prefix("cp-")?;
-            let left = number.bytes().all(|b| b.is_ascii_digit())
-                && cluster.spec.machines().all(|(named, machine, _)| {
-                    *named != node && machine.address != IpAddr::V4(host.address)
-                });
-            let machine = Machine {
-                address: host.address.into(),
-                zone: None,
-                etcd_device: None,
-                ssh: quorate_plan::spec::Ssh {
-                    user: "root".into(),
-                    port: 22,
-                    identity: None,
-                    sudo: false,
-                },
-            };
-            left.then_some((node, machine))
-        })
-        .collect())
-}
-
 /// How to connect to a host, for commands that [`Hosts`] does not offer.
 ///
 /// # Errors
@@ -315,24 +244,7 @@ pub fn access(
 ) -> Result<SshAccess, Failure> {
     match cluster.spec.provider {
         Provider::Ssh | Provider::Terraform { .. } => Ok(given(cluster, node, machine)),
-        Provider::Local { .. } => {
-            let failed = |error: quorate_local::Error| Failure::from_error(Exit::Unknown, &error);
-            let name = |error: quorate_local::BadName| Failure::from_error(Exit::Usage, &error);
-            let access = local()?
-                .open(&cluster.spec.name.as_str().parse().map_err(name)?)
-                .and_then(|local| local.ssh(&node.as_str().parse()?))
-                .map_err(failed)?;
-            Ok(SshAccess {
-                address: access.address.into(),
-                port: access.port,
-                user: access.user,
-                identity: Some(access.identity_file),
-                sudo: false,
-                known_hosts: vec![access.known_hosts],
-                own_configuration: false,
-                alias: None,
-            })
-        }
+        Provider::Local { .. } => local_hosts::access(cluster, node),
     }
 }
 

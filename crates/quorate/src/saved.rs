@@ -165,7 +165,7 @@ pub fn check_parts(
     if now.bundle.id != intent.bundle.id {
         return Err(differs("the bundle", &intent.bundle.id, &now.bundle.id));
     }
-    if now.binary != intent.binary && !intent.binaries.values().any(|one| *one == now.binary) {
+    if now.binary != intent.binary {
         return Err(differs("the binary", &intent.binary, &now.binary));
     }
     Ok(())

@@ -67,6 +67,8 @@ pub enum Need {
     LastRelease,
     /// Kubernetes before 1.34 from conda-forge, and etcd 3.5.
     OldPrograms,
+    /// The build without the parts that need Linux.
+    Operator,
 }
 
 /// All chains.

@@ -8,6 +8,7 @@ use super::Test;
 use crate::{
     build, conda, durations,
     live::{self, Chain, Need, Outcome},
+    operator,
     progress::{log_path, seconds},
     terraform,
 };
@@ -89,6 +90,7 @@ impl Test<'_> {
                 | Need::LastRelease
                 | Need::Packaging
                 | Need::Guest
+                | Need::Operator
                 | Need::Cilium => {}
             }
         }
@@ -96,6 +98,10 @@ impl Test<'_> {
             Some(release) => release,
             None => build::quorate(&mut self.progress)?,
         };
+        if chain.needs.contains(&Need::Operator) {
+            let program = operator::without_linux(&mut self.progress, &release)?;
+            variables.push(("QUORATE_OPERATOR", program));
+        }
         variables.push(("QUORATE_BINARY", self.release.insert(release).clone()));
         let bundles = chain.kubernetes.iter().map(|version| self.bundle(version));
         let first = bundles.collect::<Result<Vec<_>>>()?.into_iter().next();

@@ -1,8 +1,6 @@
 //! Proves that the files of a backup open the Secrets in its snapshot. The API server only reads its encryption configuration when it starts, so a
 //! running cluster does not show that a key was lost. Start at [`check`].
 
-use std::fmt;
-
 use aes_gcm::{
     AesGcm,
     aead::{Aead, KeyInit, Payload, consts::U12, generic_array::GenericArray},
@@ -11,7 +9,7 @@ use aes_gcm::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyIvInit as _, block_padding::Pkcs7};
 use crypto_secretbox::XSalsa20Poly1305;
-use serde::Serialize;
+use quorate_backup::SecretsCheck;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -24,44 +22,17 @@ const SAMPLE: u32 = 16;
 /// How every stored object begins.
 pub(super) const MAGIC: &[u8] = b"k8s\0";
 
-/// What is known about the Secrets in a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum SecretsCheck {
-    /// There are none.
-    None,
-    /// Most of those that were tried are not encrypted at rest.
-    Plaintext,
-    /// Their keys are in a key management service.
-    NeedKms,
-    /// No key in the backup opens one of them.
-    Unreadable,
-    /// A key in the backup has opened one.
-    Decrypted,
-}
-
-impl fmt::Display for SecretsCheck {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::None => "the snapshot has no Secrets",
-            Self::Plaintext => "Secrets are not encrypted at rest",
-            Self::NeedKms => "Secrets can only be read with your key management service",
-            Self::Unreadable => "no key in the backup decrypts the Secrets",
-            Self::Decrypted => "a key in the backup decrypts a Secret",
-        })
-    }
-}
-
-impl SecretsCheck {
-    /// Fails if the Secrets are unreadable.
-    pub(super) fn require_readable(self, next: &str) -> Result<Self, ActionError> {
-        match self {
-            Self::Unreadable => Err(ActionError::new(
-                "no encryption configuration has keys that decrypt the Secrets",
-                shown::line(next),
-            )),
-            _ => Ok(self),
-        }
+/// Fails if the Secrets are unreadable.
+pub(super) fn require_readable(
+    check: SecretsCheck,
+    next: &str,
+) -> Result<SecretsCheck, ActionError> {
+    match check {
+        SecretsCheck::Unreadable => Err(ActionError::new(
+            "no encryption configuration has keys that decrypt the Secrets",
+            shown::line(next),
+        )),
+        _ => Ok(check),
     }
 }
 

@@ -163,7 +163,8 @@ impl Taken {
                 // A recovery saves whatever is left.
                 if origin != Origin::DataDirectory {
                     is_not_corrupt(etcd, &source).await?;
-                    secrets.require_readable(
+                    super::secrets::require_readable(
+                        secrets,
                         "put the configuration that the API server was started with into /etc/kubernetes on this node",
                     )?;
                 }

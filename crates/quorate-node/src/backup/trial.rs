@@ -2,7 +2,7 @@
 
 use std::{io::Read, path::Path};
 
-use quorate_backup::archive;
+use quorate_backup::{SecretsCheck, archive};
 use quorate_etcd::Client;
 use quorate_plan::Missing;
 
@@ -10,7 +10,7 @@ use super::{
     files,
     objects::Objects,
     programs::{self, EtcdPrograms},
-    secrets::{self, SecretsCheck},
+    secrets,
     take::{WorkFolder, count_keys},
 };
 use crate::{command::Tools, error::ActionError, facts, paths::Paths};
@@ -69,9 +69,8 @@ pub async fn try_restore(
                 next,
             ));
         }
-        secrets::check(&Objects::new(etcd, &description.manifests, &files)?)
-            .await?
-            .require_readable("a restore needs the keys from another place")
+        let check = secrets::check(&Objects::new(etcd, &description.manifests, &files)?).await?;
+        secrets::require_readable(check, "a restore needs the keys from another place")
     };
     Box::pin(programs.serve(&data, compare)).await
 }

@@ -4,7 +4,7 @@ use super::Observation;
 use crate::{Intent, NodeName};
 
 impl Intent {
-    /// The hash of the binary for a host's processor. A local host that does not exist yet has the operator's.
+    /// The hash of the binary for a host's processor. Local hosts, which may not exist yet, have only one.
     pub fn binary_for(&self, node: &NodeName, seen: &Observation) -> &str {
         let machine = seen.host(node).and_then(|facts| facts.machine.get()).ok();
         machine

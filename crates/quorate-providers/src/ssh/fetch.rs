@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use quorate_backup::{Partial, has_room};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
@@ -292,7 +291,13 @@ async fn take(
 /// Reads the file again and returns its size and SHA-256 hash. Drops the file from the page cache first, as far as the kernel allows, so that the
 /// data comes from the disk.
 async fn read_back(file: &mut File) -> io::Result<(u64, String)> {
-    let _ = posix_fadvise(&*file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    #[cfg(target_os = "linux")]
+    let _ = nix::fcntl::posix_fadvise(
+        &*file,
+        0,
+        0,
+        nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED,
+    );
     file.seek(SeekFrom::Start(0)).await?;
     let mut digest = Sha256::new();
     let mut bytes = 0;

@@ -122,7 +122,10 @@ pub struct ListArguments {
 /// If the bundle cannot be created or read, or is incomplete.
 pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure> {
     match command {
-        Command::Build(arguments) => run_build(arguments, console),
+        Command::Build(arguments) => {
+            Failure::unless_linux("`quorate bundle build`")?;
+            run_build(arguments, console).await
+        }
         Command::Fetch(arguments) => run_fetch(arguments, console).await,
         Command::Verify(arguments) => run_verify(&path(arguments)?, console),
         Command::List(arguments) => run_list(arguments, console),

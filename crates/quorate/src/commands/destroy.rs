@@ -10,7 +10,8 @@ use crate::{
     console::Console,
     exit::Exit,
     failure::Failure,
-    reach::{self, Reach as _, Ssh},
+    local_hosts,
+    reach::{Reach as _, Ssh},
     state::Directories,
 };
 
@@ -59,11 +60,18 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
             .hint("to remove Kubernetes from a host, run `kubeadm reset` there"));
         }
     }
-    let name = local::name_of(&cluster)?;
+    let name = local_hosts::name_of(&cluster)?;
     // This needs the keys, which are deleted with the hosts. Otherwise the next cluster with the same addresses would reuse stale connections.
     close_connections(&cluster).await;
     let directories = &cluster.directories;
-    local::destroy(&reach::local()?, &name, directories, arguments.yes, console).await
+    local::destroy(
+        &local_hosts::local()?,
+        &name,
+        directories,
+        arguments.yes,
+        console,
+    )
+    .await
 }
 
 async fn close_connections(cluster: &ClusterFile) {

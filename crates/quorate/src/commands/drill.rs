@@ -24,7 +24,7 @@ use quorate_plan::{
 
 use super::{
     backup::{DirectoryArgument, open::IdentityArgument},
-    kubeconfig, local,
+    kubeconfig,
 };
 use crate::{
     args::{FileArgument, OutputArgument},
@@ -32,7 +32,8 @@ use crate::{
     console::{Console, Style},
     exit::Exit,
     failure::Failure,
-    reach::{self, Reach as _, Ssh},
+    local_hosts,
+    reach::{Reach as _, Ssh},
     show,
     state::Directories,
 };
@@ -149,11 +150,7 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
         .iter()
         .try_for_each(|path| output::can_write(path))?;
     let local = match spec.local() {
-        true => Some(
-            reach::local()?
-                .open(&local::name_of(&cluster)?)
-                .map_err(|error| Failure::from_error(Exit::Usage, &error))?,
-        ),
+        true => Some(local_hosts::switches(&cluster)?),
         false => None,
     };
     let file = format!("-f {}", show::path_word(&arguments.file.file));

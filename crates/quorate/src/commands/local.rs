@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, os::unix::process::CommandExt as _, process};
 
 use clap::{Args, Subcommand};
 use quorate_local::{Cluster, Cut, HostName, HostStatus, Local, Side};
-use quorate_plan::spec::Provider;
 use serde::Serialize;
 
 use crate::{
@@ -14,7 +13,7 @@ use crate::{
     exit::Exit,
     failure::Failure,
     known::Known,
-    reach,
+    local_hosts::{self, name_of},
     show::{counted, json, table::Table},
     state::Directories,
 };
@@ -128,7 +127,7 @@ struct Hosts {
 /// # Errors
 /// If this machine does not support it, or the cluster or host does not exist.
 pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure> {
-    let local = reach::local()?;
+    let local = local_hosts::local()?;
     match command {
         Command::List(arguments) => list(&local, arguments, console).await,
         Command::Ssh(arguments) => {
@@ -219,26 +218,6 @@ async fn destroy_host(
     cluster.destroy_host(host).await.map_err(failed)?;
     console.say(format!("{host} is deleted."));
     Ok(())
-}
-
-/// The name of a cluster as local hosts use it.
-///
-/// # Errors
-/// If the cluster has no local hosts.
-pub(super) fn name_of(cluster: &ClusterFile) -> Result<quorate_local::ClusterName, Failure> {
-    match cluster.spec.provider {
-        Provider::Local { .. } => cluster
-            .spec
-            .name
-            .as_str()
-            .parse()
-            .map_err(|error: quorate_local::BadName| Failure::from_error(Exit::Usage, &error)),
-        Provider::Ssh | Provider::Terraform { .. } => Err(Failure::usage(format!(
-            "the hosts of `{}` are not local ones",
-            cluster.spec.name
-        ))
-        .hint("this command needs `provider: { kind: local }`")),
-    }
 }
 
 /// Opens the local cluster of a cluster file.

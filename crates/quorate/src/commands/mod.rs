@@ -7,6 +7,7 @@ pub mod bundle;
 pub mod certs;
 pub mod completion;
 pub mod convert;
+#[cfg(linux)]
 pub mod destroy;
 pub mod drill;
 mod edit;
@@ -19,16 +20,22 @@ pub mod infra;
 pub mod init;
 pub mod journal;
 pub mod kubeconfig;
+#[cfg(linux)]
 pub mod lb;
 pub mod lint;
+#[cfg(linux)]
 pub mod local;
 pub mod lock;
 pub mod maintain;
+#[cfg(not(linux))]
+pub mod needs_linux;
+#[cfg(linux)]
 pub mod node;
 mod nodes;
 mod operation;
 pub mod plan;
 pub mod provide;
+#[cfg(linux)]
 pub mod quickstart;
 pub mod reboot;
 pub mod recover;

@@ -60,7 +60,10 @@ pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> 
             let version = Version {
                 version: env!("CARGO_PKG_VERSION"),
                 commit: Some(build_info::COMMIT).filter(|commit| !commit.is_empty()),
-                binary: programs.first().map(|first| first.hash()),
+                binary: programs
+                    .iter()
+                    .min_by_key(|one| one.processor() != std::env::consts::ARCH)
+                    .map(|one| one.hash()),
                 host_programs: programs
                     .iter()
                     .map(|one| (one.processor(), one.hash()))

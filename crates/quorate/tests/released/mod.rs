@@ -165,7 +165,8 @@ fn backups() {
     let sealed = fs::File::open(path("backup.age")).unwrap();
     let identities =
         quorate_backup::keys::Identities::parse(&identity, &text("backup-identity.txt")).unwrap();
-    let contents = quorate_node::read_backup(identities.decrypt(sealed).unwrap(), None).unwrap();
+    let contents =
+        quorate_backup::format_1::read_backup(identities.decrypt(sealed).unwrap(), None).unwrap();
     assert_eq!(contents.snapshot.unwrap().0, 92);
     let admin = "files/etc/kubernetes/admin.conf";
     assert!(contents.entries.iter().any(|entry| entry.path == admin));

@@ -53,6 +53,10 @@ pub struct Cluster {
 impl Cluster {
     pub fn create(stage: &mut Stage) -> Result<Self> {
         install(stage)?;
+        Self::with_this_program(stage)
+    }
+
+    pub(super) fn with_this_program(stage: &mut Stage) -> Result<Self> {
         let hosts = Bare::make(stage, NAME, &format!("{NETWORK}0/24"), &[])?;
         let repositories = OfficialRepositories::make(stage, GATEWAY.into())?;
         repositories.mirror(stage, &stock::PACKAGES)?;

@@ -55,7 +55,19 @@ fn inspect_packages(stage: &mut Stage) -> Result<()> {
         &shell(stage, unpack, &folder)?.as_str(),
         &"arm64\naarch64",
     );
-    only_arm64(stage, "deb")?;
+    only_arm64(stage, "deb/usr/bin")?;
+    let programs = "cd \"$0\"; sha256sum quorate-* | sed -E 's/(.*)  quorate-(.*)/\\2=\\1/'";
+    let version = shell(
+        stage,
+        "qemu-aarch64 deb/usr/bin/quorate version",
+        Path::new(""),
+    )?;
+    let hashes = shell(stage, programs, Path::new("deb/usr/libexec/quorate"))?;
+    let hashes = hashes.lines().map(|line| line.replace('=', ": sha256 "));
+    stage.check(
+        &format!("it accepts its programs for hosts: {version}"),
+        hashes.filter(|hash| version.contains(hash)).count() == 2,
+    );
     let program = Path::new("deb/usr/bin/quorate");
     stage.check("it is static", packages::is_static(stage, program)?);
     let page = "zcat deb/usr/share/man/man1/quorate-apply.1.gz";

@@ -42,7 +42,7 @@ pub const CHAINS: &[Chain] = &[
         needs: &[Need::Packaging],
         scenarios: &[Scenario {
             name: "arm64",
-            about: "packages and a bundle for arm64 have only programs for it, and these start in QEMU; no hosts",
+            about: "packages for arm64 have a program for each processor of hosts; they and a bundle for arm64 start in QEMU; no hosts",
             run: arm64::run,
         }],
     },

@@ -1,5 +1,8 @@
 //! Opens an encrypted backup of either format: for `quorate backup verify`, `show` and `unpack`, and for a restore.
 
+#[cfg(linux)]
+mod trial;
+
 use std::{
     fs::File,
     io::{self, BufReader, Read},
@@ -9,11 +12,11 @@ use std::{
 
 use clap::Args;
 use quorate_backup::{
+    SecretsCheck,
     archive::{self, ArchiveError},
+    format_1::{BackupContents, read_backup},
     keys::Identities,
 };
-use quorate_base::escape;
-use quorate_node::{BackupContents, SecretsCheck};
 use quorate_plan::backup::BackupDescription;
 use quorate_providers::RestoreSource;
 use serde::Serialize;
@@ -158,7 +161,7 @@ impl Encrypted {
                 (BackupContents { entries, snapshot }, Some(description))
             }
             Err(ArchiveError::NotCompressed) => (
-                quorate_node::read_backup(plain()?, into).map_err(|error| failed(&error))?,
+                read_backup(plain()?, into).map_err(|error| failed(&error))?,
                 None,
             ),
             Err(error) => return Err(failed(&error)),
@@ -212,56 +215,28 @@ pub(super) async fn verify(
         identity,
         output,
     } = &arguments.show;
+    if arguments.restore {
+        Failure::unless_linux("`quorate backup verify --restore`").map_err(|failure| {
+            failure.hint("`quorate drill run --suite standard` restores the newest backup into a temporary etcd on a node")
+        })?;
+    }
     let encrypted = Encrypted::new(file, identity, console, reach)?;
+    #[cfg_attr(
+        not(linux),
+        expect(unused_mut, reason = "only a test restore changes it")
+    )]
     let mut opened = encrypted.read(None)?;
+    #[cfg(linux)]
     if arguments.restore {
         let backup = opened.backup.as_ref();
         let backup =
             backup.ok_or_else(|| unopened(Exit::Usage, file, &ArchiveError::NotCompressed))?;
+        let etcd_dir = arguments.etcd_dir.as_deref();
         let directories = reach.directories()?;
-        let bundle = directories.bundle(&backup.kubeadm.kubernetes);
-        let programs = etcd_programs(arguments.etcd_dir.as_deref(), &bundle, &backup.etcd_version)?;
-        let (work, voice, interrupts) = (
-            directories.private()?,
-            console.voice(),
-            console.interrupts()?,
-        );
-        let plain = encrypted.decrypt();
-        let plain = plain.map_err(|error| unopened(Exit::Unexpected, file, &error))?;
-        let (bytes, say) = (backup.summary.snapshot_bytes, |line: &str| voice.say(line));
-        let trial = quorate_node::try_restore(plain, bytes, Some(&programs), work.path(), &say);
-        let secrets = interrupts.interruptible(Box::pin(trial)).await?;
-        opened.secrets = Some(secrets.map_err(|error| {
-            let doing = format!("the test restore of `{}` failed", file.display());
-            Failure::doing(Exit::Unexpected, doing, &error)
-        })?);
+        opened.secrets =
+            Some(trial::run(&encrypted, backup, etcd_dir, &directories, console).await?);
     }
     report(&opened, output.output, console)
-}
-
-/// The directory with `etcd` and `etcdutl`: the named one, or else that of a bundle, or one of PATH.
-fn etcd_programs(named: Option<&Path>, bundle: &Path, version: &str) -> Result<PathBuf, Failure> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = match named {
-        Some(named) => vec![named.to_owned()],
-        None => std::iter::once(bundle.join("bin"))
-            .chain(std::env::split_paths(&path))
-            .collect(),
-    };
-    let has_both = |folder: &PathBuf| {
-        ["etcd", "etcdutl"]
-            .iter()
-            .all(|name| folder.join(name).is_file())
-    };
-    let found = folders.into_iter().find(has_both);
-    found
-        .and_then(|folder| folder.canonicalize().ok())
-        .ok_or_else(|| {
-            Failure::usage("`etcd` and `etcdutl` were not found").hint(format!(
-            "name their directory with --etcd-dir: `bin` of a bundle, or the release of etcd {}",
-            escape::line(version)
-        ))
-        })
 }
 
 fn report(opened: &Opened, output: Output, console: &mut Console) -> Result<(), Failure> {

@@ -114,8 +114,13 @@ pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Fai
             changes.then(|| to.clone())
         })
         .map_err(unusable)?;
-        quorate_node::replace_file(path, &encoding.encode(&new))
-            .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+        quorate_base::file::replace_content(path, &encoding.encode(&new)).map_err(|error| {
+            Failure::doing(
+                Exit::Unexpected,
+                format!("could not write `{shown}`"),
+                &error,
+            )
+        })?;
     }
     sorted.tell(&shown.to_string(), &to, &old, console)
 }
