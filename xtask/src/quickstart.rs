@@ -6,7 +6,7 @@ use std::{
     process::{Command, ExitCode},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::{
     build,
@@ -23,30 +23,44 @@ pub struct Options {
     /// Only bootstrap the cluster, without cutting the power of a control-plane node.
     #[arg(long)]
     no_drill: bool,
+    /// Download Kubernetes' programs instead of compiling them: the official release, or that of this server.
+    #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = "https://dl.k8s.io")]
+    download: Option<String>,
 }
 
 /// The demo's cluster file, in the root of the repository.
 const FILE: &str = "demo.yaml";
+
+/// Room for the first builds of Rust and Go, and for the hosts.
+const FIRST_RUN_GIB: u64 = 22;
 
 /// Runs the quickstart.
 ///
 /// # Errors
 /// If a step fails. Another run continues from there.
 pub fn run(options: &Options) -> Result<ExitCode> {
-    announce();
+    announce(options.download.is_some());
     let mut progress = Progress::new(4);
     machine::ensure_packages(&mut progress, !options.no_install)?;
     let machine = Machine::look();
     if let Some(obstacle) = machine.obstacle() {
         bail!("{obstacle}; local hosts cannot run without it");
     }
+    let bundle = build::bundles().join(build::KUBERNETES);
+    check_machine(!bundle.exists())?;
     let quorate = build::quorate(&mut progress)?;
-    let bundle = build::bundle(&mut progress, &quorate, build::KUBERNETES)?;
+    if options.download.is_none() {
+        build::bundle(&mut progress, &quorate, build::KUBERNETES)?;
+    }
 
     let mut quickstart = quorate_command(&quorate);
     quickstart
         .args(["quickstart", "-f", FILE, "--bundle"])
         .arg(&bundle);
+    match &options.download {
+        Some(mirror) => quickstart.args(["--mirror", mirror]),
+        None => quickstart.arg("--build"),
+    };
     if options.no_drill {
         quickstart.arg("--no-drill");
     }
@@ -80,8 +94,33 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Checks kernel and disk, which the program itself can only do after its build.
+fn check_machine(is_first_run: bool) -> Result<()> {
+    let sh = |script: &str| {
+        let output = Command::new("sh")
+            .args(["-c", script])
+            .current_dir(build::root())
+            .output();
+        anyhow::Ok(String::from_utf8_lossy(&output?.stdout).trim().to_owned())
+    };
+    let lacks = sh(include_str!("../../crates/quorate-local/src/kernel.sh"))?;
+    ensure!(
+        lacks.is_empty(),
+        "the running kernel lacks {}; local hosts cannot run without that",
+        lacks.replace('\n', ", ")
+    );
+    let free_gib: u64 = sh("df --block-size=1G --output=avail . | tail -n 1")?
+        .parse()
+        .context("`df` printed no size")?;
+    ensure!(
+        !is_first_run || free_gib >= FIRST_RUN_GIB,
+        "{free_gib} GiB are free here, and builds and hosts need {FIRST_RUN_GIB}"
+    );
+    Ok(())
+}
+
 /// Lists the steps, and how long they take on a machine with two cores.
-fn announce() {
+fn announce(downloads: bool) {
     eprintln!(
         "{}\n",
         wrapped(
@@ -90,10 +129,15 @@ fn announce() {
             0
         )
     );
-    let components = format!(
-        "build Kubernetes {} and etcd from source (about 14 minutes the first time)",
-        build::KUBERNETES
-    );
+    let version = build::KUBERNETES;
+    let components = match downloads {
+        true => format!(
+            "download Kubernetes {version}, and build etcd and the other components from source"
+        ),
+        false => format!(
+            "build Kubernetes {version} and etcd from source (about 14 minutes the first time; see --download)"
+        ),
+    };
     let steps = [
         "install missing Debian packages (named first; --no-install stops there)",
         "build quorate (about 5 minutes the first time)",

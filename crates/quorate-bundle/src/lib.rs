@@ -24,7 +24,7 @@ mod version;
 pub use build::{BuildError, BuildReport, BuildRequest, Prebuilt, build};
 pub use bundle::{Bundle, BundleError, BundleImage, Summary, list, show};
 pub use digest::{DigestError, Sha256};
-pub use fetch::{FetchError, FetchReport, FetchRequest, fetch};
+pub use fetch::{FetchError, FetchReport, FetchRequest, KUBERNETES, fetch, fetch_programs};
 pub use folder::FolderError;
 pub use go::{GoError, Toolchain};
 pub use manifest::{

@@ -38,6 +38,14 @@ pub enum Error {
         /// The cause and how to fix it.
         why: &'static str,
     },
+    /// Kubernetes could not run on local hosts.
+    #[error(
+        "the running kernel lacks {lacks}: use a virtual machine with a distribution's own kernel"
+    )]
+    Kernel {
+        /// What is missing.
+        lacks: String,
+    },
     /// The running kernel cannot load `br_netfilter`.
     #[error(
         "the running kernel lacks the module br_netfilter: run `apt-get install --reinstall kmod linux-image-$(uname -r)`, or reboot if the kernel was updated"

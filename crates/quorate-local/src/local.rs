@@ -115,6 +115,16 @@ impl Local {
         Cgroups::of_this_machine().map(drop)
     }
 
+    /// Like [`Self::check`], and also checks the kernel for Kubernetes, and that these folders have that many bytes free.
+    ///
+    /// # Errors
+    /// Those of [`Self::check`], [`Error::Kernel`], [`Error::DiskTooSmall`].
+    pub fn check_for_kubernetes(&self, room: &[(&Path, u64)]) -> Result<()> {
+        self.check()?;
+        requirements::kernel()?;
+        requirements::disks(room, "create a cluster")
+    }
+
     /// The base image if it exists, so that [`Local::base`] would not have to build it.
     pub fn ready_base(&self) -> Option<Base> {
         let path = self

@@ -1,6 +1,7 @@
 //! Checks the machine's requirements for local hosts. Start at [`missing_packages`]; [`check`] also checks for root and
 //! the overlay file system, and [`disk`] for free space.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::error::{During, Error, Result};
@@ -113,6 +114,33 @@ fn overlay(root: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Checks the kernel for what Kubernetes needs on local hosts.
+pub(crate) fn kernel() -> Result<()> {
+    let lacks = crate::program::run("sh", ["-c", include_str!("kernel.sh")])?;
+    match lacks.trim() {
+        "" => Ok(()),
+        lacks => Err(Error::Kernel {
+            lacks: lacks.replace('\n', ", "),
+        }),
+    }
+}
+
+/// Like [`disk`], for several folders with their needs in bytes. Those of one file system add up.
+pub(crate) fn disks(needs: &[(&Path, u64)], what: &'static str) -> Result<()> {
+    let device = |path: &Path| {
+        existing_ancestor(path)
+            .metadata()
+            .map(|about| about.dev())
+            .ok()
+    };
+    needs.iter().try_for_each(|(path, _)| {
+        let beside = needs
+            .iter()
+            .filter(|(other, _)| device(other) == device(path));
+        disk(path, beside.map(|(_, bytes)| bytes).sum(), what)
+    })
+}
+
 /// Fails if root has less than `needed` bytes free in the file system of `root`.
 pub(crate) fn disk(root: &Path, needed: u64, what: &'static str) -> Result<()> {
     let place = existing_ancestor(root);
@@ -161,6 +189,18 @@ mod tests {
         let names: Vec<_> = missing.iter().map(|m| m.package).collect();
         assert_eq!(names, ["nftables", "util-linux"]);
         assert!(missing_in(|_| true).is_empty());
+    }
+
+    #[test]
+    fn needs_on_one_file_system_add_up() {
+        let needs = [
+            (Path::new("/no/such"), u64::MAX / 2),
+            (Path::new("/nor/this"), 7),
+        ];
+        assert!(matches!(
+            disks(&needs, "test"),
+            Err(Error::DiskTooSmall { needed_bytes, .. }) if needed_bytes == u64::MAX / 2 + 7
+        ));
     }
 
     #[test]

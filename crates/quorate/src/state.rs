@@ -69,6 +69,11 @@ impl Directories {
         self.data.join("bundles")
     }
 
+    /// The folder with programs that are not in their bundle yet.
+    pub fn downloads(&self) -> PathBuf {
+        self.data.join("downloads")
+    }
+
     /// Creates a temporary folder for sensitive files. Only this user can access it, and it is deleted on drop.
     ///
     /// # Errors

@@ -137,6 +137,18 @@ pub enum FetchError {
 }
 
 impl FetchError {
+    /// Whether the server, or a proxy in front of it, did not deliver. Wrong content is another matter.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(
+            self,
+            Self::NoCa
+                | Self::Connect { .. }
+                | Self::Exchange { .. }
+                | Self::Stalled { .. }
+                | Self::Status { .. }
+        )
+    }
+
     /// Adds the whole URL to an error of the HTTP client.
     pub(super) fn of_http(url: &Url, error: HttpError) -> Self {
         let url = url.to_string();

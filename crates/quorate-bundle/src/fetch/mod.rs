@@ -5,6 +5,7 @@
 
 mod error;
 mod http;
+mod programs;
 mod registry;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use ::http::header::HeaderMap;
 
 pub use self::error::FetchError;
 use self::http::{Client, Expected, Url};
+pub use self::programs::{KUBERNETES, fetch_programs};
 use self::registry::Registry;
 use crate::component::{FLANNEL_OBJECTS, path};
 use crate::digest::{Content, Sha256};

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_bundle::{
-    Arch, BuildError, BuildRequest, Bundle, FetchError, FetchRequest, KubernetesVersion,
-    NetworkRootError, Progress, Toolchain, build, fetch, list, show, verify, write_sources,
+    Arch, BuildError, BuildRequest, Bundle, FetchError, FetchRequest, KUBERNETES,
+    KubernetesVersion, NetworkRootError, Prebuilt, Progress, Toolchain, build, fetch,
+    fetch_programs, list, show, verify, write_sources,
 };
 use quorate_plan::{Ensure, HostState, Plan, Step};
 
@@ -46,6 +47,9 @@ pub struct BuildArguments {
     /// Kubernetes version.
     #[arg(long, value_name = "VERSION", default_value = "1.35.4")]
     kubernetes: KubernetesVersion,
+    /// Download Kubernetes' own programs from this server, such as https://dl.k8s.io, and compile only the other components.
+    #[arg(long, value_name = "URL")]
+    mirror: Option<String>,
     /// The source directory, with a go.mod and go.sum in a subdirectory for each component. Default: `./bundle` if it has sources, otherwise the
     /// built-in ones.
     #[arg(long, value_name = "DIR")]
@@ -150,7 +154,7 @@ fn open(path: &Path) -> Result<Bundle, Failure> {
     Bundle::open(path).map_err(|error| Failure::from_error(Exit::Usage, &error))
 }
 
-fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Failure> {
+async fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Failure> {
     let out = match &arguments.out {
         Some(out) => out.clone(),
         None if arguments.arch.is_some() && arguments.arch != Arch::here() => {
@@ -174,6 +178,17 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
             own.path()
         }
     };
+    let downloads = match &arguments.mirror {
+        Some(mirror) => Some((mirror, download(mirror, arguments, console).await?)),
+        None => None,
+    };
+    let tag = arguments.kubernetes.tag();
+    let prebuilt = downloads.as_ref().map(|(origin, programs)| Prebuilt {
+        component: KUBERNETES,
+        version: &tag,
+        origin,
+        programs,
+    });
     let request = BuildRequest {
         kubernetes: arguments.kubernetes,
         arch: arguments.arch,
@@ -186,7 +201,7 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
         } else {
             Toolchain::Pinned
         },
-        prebuilt: &[],
+        prebuilt: prebuilt.as_slice(),
     };
     let mut parts = Parts::new(console);
     let built = build(&request, &mut |progress: Progress| parts.show(&progress));
@@ -202,6 +217,14 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
         };
         Failure::from_error(exit, &error)
     })?;
+    if let Some((_, programs)) = &downloads
+        && let Err(error) = std::fs::remove_dir_all(programs)
+    {
+        console.warn(format!(
+            "could not remove `{}`: {error}",
+            programs.display()
+        ));
+    }
     console.say(format!(
         "{}: {}, {} in {}",
         console.paint_err().paint(Style::Bold, out.display()),
@@ -212,15 +235,45 @@ fn run_build(arguments: &BuildArguments, console: &mut Console) -> Result<(), Fa
     console.line(report.id)
 }
 
+/// Returns the folder with Kubernetes' programs. A server that cannot be reached has its own exit code, after which `quickstart` compiles them.
+async fn download(
+    mirror: &str,
+    arguments: &BuildArguments,
+    console: &Console,
+) -> Result<PathBuf, Failure> {
+    let (kubernetes, arch) = (arguments.kubernetes, hosts_processor(arguments.arch)?);
+    let folder = Directories::of_process()?
+        .downloads()
+        .join(format!("{kubernetes}-{arch}"));
+    let mut parts = Parts::new(console);
+    let fetched = fetch_programs(mirror, kubernetes, arch, &folder, &mut |progress| {
+        parts.show(&progress)
+    })
+    .await;
+    parts.end();
+    fetched.map(|()| folder).map_err(|error| {
+        let exit = match &error {
+            FetchError::Url(_) | FetchError::Minor(_) => Exit::Usage,
+            _ if error.is_unreachable() => Exit::Unknown,
+            _ => Exit::StepFailed,
+        };
+        Failure::from_error(exit, &error)
+    })
+}
+
+fn hosts_processor(named: Option<Arch>) -> Result<Arch, Failure> {
+    named.or_else(Arch::here).ok_or_else(|| {
+        Failure::usage("there are no components for this machine's processor")
+            .hint("use --arch to set the processor of the hosts")
+    })
+}
+
 async fn run_fetch(arguments: &FetchArguments, console: &mut Console) -> Result<(), Failure> {
     let out = match &arguments.out {
         Some(out) => out.clone(),
         None => Directories::of_process()?.bundle(&arguments.kubernetes.to_string()),
     };
-    let arch = arguments.arch.or_else(Arch::here).ok_or_else(|| {
-        Failure::usage("there are no components for this machine's processor")
-            .hint("use --arch to set the processor of the hosts")
-    })?;
+    let arch = hosts_processor(arguments.arch)?;
     let ca = arguments.ca.as_deref();
     let text = ca.map(|path| text_file::read("the certificate authorities", path));
     let text = text.transpose()?;

@@ -8,35 +8,55 @@ use std::{
 };
 
 use clap::Args;
+use quorate_base::escape;
+use quorate_bundle::KubernetesVersion;
 
 use super::init::BUNDLED;
 use crate::{
     console::{Console, Style},
     exit::Exit,
     failure::Failure,
+    local_hosts,
     reach::Reach,
     run_in,
     state::Directories,
 };
 
+/// What the hosts fill, and what each of them has to find free.
+const HOSTS_BYTES: u64 = 8 << 30;
+
+/// The bundle, and Go's modules and cache beside it, if Kubernetes is compiled too.
+const BUILD_BYTES: u64 = 10 << 30;
+
 /// Try Quorate: create a cluster on this machine, and cut the power of a control-plane node.
 ///
-/// Builds Kubernetes' components, writes a cluster file, creates three control-plane nodes with a shared address and a worker as local hosts, and runs a drill. Each
-/// command is printed before it runs. Completed steps are skipped, so you can run it again to continue. Needs root, Go, and about 25 minutes the
-/// first time.
+/// Gets Kubernetes' components, writes a cluster file, creates three control-plane nodes with a shared address and a worker as local hosts, and runs a drill. Each
+/// command is printed before it runs. Completed steps are skipped, so you can run it again to continue.
+///
+/// Needs root. Without a bundle it also needs Go: it downloads Kubernetes' official release, and compiles etcd, containerd and the add-ons.
 #[derive(Debug, Args)]
 #[command(before_help = "\
 Examples:
   sudo quorate quickstart
   sudo quorate quickstart --no-drill
+  sudo quorate quickstart --build           compile Kubernetes too
   sudo quorate destroy -f demo.yaml         removes everything that it has created")]
 pub struct Arguments {
     /// The cluster file. An existing one stays as it is.
     #[arg(short, long, value_name = "FILE", default_value = "demo.yaml")]
     file: PathBuf,
-    /// The bundle with Kubernetes' components. Default: the standard location; a missing one is built.
+    /// The bundle with Kubernetes' components. Default: the standard location; a missing one is made.
     #[arg(long, value_name = "DIR")]
     bundle: Option<PathBuf>,
+    /// The Kubernetes version of a new bundle.
+    #[arg(long, value_name = "VERSION", default_value = BUNDLED)]
+    kubernetes: KubernetesVersion,
+    /// The server with Kubernetes' release. If it cannot be reached, Kubernetes is compiled.
+    #[arg(long, value_name = "URL", default_value = "https://dl.k8s.io")]
+    mirror: String,
+    /// Compile Kubernetes instead of downloading it, which takes about 15 minutes longer on two cores.
+    #[arg(long, conflicts_with = "mirror")]
+    build: bool,
     /// Do not test a failure.
     #[arg(long)]
     no_drill: bool,
@@ -51,14 +71,41 @@ pub async fn run(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    let kubernetes = arguments.kubernetes.to_string();
     let bundle = match &arguments.bundle {
         Some(path) => path.clone(),
-        None => Directories::of_process()?.bundle(BUNDLED),
+        None => Directories::of_process()?.bundle(&kubernetes),
     };
+    let has_bundle = bundle.join("manifest.json").exists();
+    check_machine((!has_bundle).then_some(&bundle), !arguments.file.exists())?;
     let (file, bundle) = (words(&arguments.file), words(&bundle));
-    if !Path::new(&bundle).join("manifest.json").exists() {
-        let build = ["bundle", "build", "--kubernetes", BUNDLED, "--out", &bundle];
-        run_command(&build, console, reach).await?;
+    if !has_bundle {
+        let build = [
+            "bundle",
+            "build",
+            "--kubernetes",
+            &kubernetes,
+            "--out",
+            &bundle,
+        ];
+        let download = [&build[..], &["--mirror", &arguments.mirror]].concat();
+        match run_command(
+            if arguments.build {
+                &build[..]
+            } else {
+                &download
+            },
+            console,
+            reach,
+        )
+        .await
+        {
+            Err(failure) if failure.exit == Exit::Unknown => {
+                console.warn("the download has failed, so Kubernetes is compiled");
+                run_command(&build, console, reach).await?;
+            }
+            result => result?,
+        }
     }
     if !arguments.file.exists() {
         let init = ["init", "--name", "demo", "--bundle", &bundle, &file];
@@ -77,9 +124,34 @@ pub async fn run(
         ];
         run_command(&drill, console, reach).await?;
     }
+    let file = escape::shell_word(&file);
     console.say(format!(
         "\nNext:\n  quorate status -f {file}\n  quorate kubeconfig -f {file} --out kubeconfig\n  quorate local ssh cp-1 -f {file}\n  quorate destroy -f {file}"
     ));
+    Ok(())
+}
+
+/// Finds what would stop the quickstart, before its first long step. `bundle`: the one that has to be made.
+fn check_machine(bundle: Option<&Path>, is_new: bool) -> Result<(), Failure> {
+    let local = local_hosts::local()?;
+    let hosts = is_new.then_some((local.root(), HOSTS_BYTES));
+    let room = Vec::from_iter(
+        hosts
+            .into_iter()
+            .chain(bundle.map(|path| (path, BUILD_BYTES))),
+    );
+    let checked = local.check_for_kubernetes(&room);
+    checked.map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if bundle.is_some() && !std::env::split_paths(&path).any(|folder| folder.join("go").is_file()) {
+        return Err(Failure::new(
+            Exit::Unexpected,
+            "`go` is not on the PATH, and some components are compiled",
+        )
+        .hint(
+            "install Go; if only root lacks it, run `sudo env \"PATH=$PATH\" quorate quickstart`",
+        ));
+    }
     Ok(())
 }
 
@@ -93,7 +165,8 @@ async fn run_command(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
-    let line = format!("$ quorate {}", arguments.join(" "));
+    let quoted = Vec::from_iter(arguments.iter().map(|word| escape::shell_word(word)));
+    let line = format!("$ quorate {}", quoted.join(" "));
     console.say(console.paint_err().paint(Style::Bold, line).to_string());
     let all = ["quorate"].iter().chain(arguments).map(OsString::from);
     // This command is one of those that `run_in` can run, so that its future needs a place of its own.

@@ -32,7 +32,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     packages::check_program(stage)?;
 
     let file = stage.cluster("demo.yaml").display().to_string();
-    let output = said(&stage.succeed(&["quickstart"])?);
+    let output = said(&stage.succeed(&["quickstart", "--build"])?);
     stage.check(
         "the quickstart has built its components from the sources in the program",
         output.contains("$ quorate bundle build"),

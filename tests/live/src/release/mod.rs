@@ -5,6 +5,7 @@ pub mod cargo_install;
 pub mod conformance;
 pub mod conformance_images;
 pub mod conformance_suite;
+mod download;
 pub mod earlier_release;
 mod guest;
 pub mod readme;
@@ -110,6 +111,17 @@ pub const CHAINS: &[Chain] = &[
             name: "quickstart",
             about: "README's first command in a fresh clone, cold but for the builds, and warm",
             run: readme::quickstart,
+        }],
+    },
+    Chain {
+        name: "quickstart-download",
+        tier: Tier::Release,
+        kubernetes: OLDEST,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "quickstart-download",
+            about: "`quorate quickstart` checks the machine, downloads Kubernetes from a local server, and compiles it if that fails",
+            run: download::run,
         }],
     },
 ];
