@@ -90,6 +90,7 @@ pub struct Console {
     choice: ColourChoice,
     environment: Environment,
     interrupts: Option<Interrupts>,
+    has_confirmed: bool,
 }
 
 impl fmt::Debug for Console {
@@ -150,6 +151,7 @@ impl Console {
             choice: ColourChoice::Auto,
             environment: Environment::of_process(),
             interrupts: None,
+            has_confirmed: false,
         }
     }
 
@@ -168,6 +170,7 @@ impl Console {
             choice: ColourChoice::Never,
             environment: Environment::default(),
             interrupts: None,
+            has_confirmed: false,
         }
     }
 
@@ -307,7 +310,13 @@ impl Console {
         if !typed.ends_with('\n') {
             self.say("");
         }
-        Ok(typed.trim() == word)
+        self.has_confirmed = typed.trim() == word;
+        Ok(self.has_confirmed)
+    }
+
+    /// Whether the user was asked, and has agreed to the last question.
+    pub fn has_confirmed(&self) -> bool {
+        self.has_confirmed
     }
 
     /// Asks for a secret, which the terminal does not show.

@@ -1,6 +1,8 @@
 //! `quorate apply`: brings the cluster into the state of its file. Prints the plan, asks for confirmation, executes the plan, and prints the
 //! cluster's health.
 
+mod all;
+
 use std::path::PathBuf;
 
 use clap::Args;
@@ -30,6 +32,7 @@ use crate::{
 Examples:
   quorate apply -f demo.yaml
   quorate apply --yes                       in scripts: do not ask
+  quorate apply --all                       also what `upgrade` and `tune` would change
   quorate apply demo.plan                   a plan saved by `quorate plan --out demo.plan`
   quorate apply --accept clock-differs=cp-2")]
 pub struct Arguments {
@@ -38,6 +41,9 @@ pub struct Arguments {
     plan: Option<PathBuf>,
     #[command(flatten)]
     file: FileArgument,
+    /// Also do what `quorate upgrade` and `quorate tune` would, after one confirmation. This restarts healthy components, one node at a time.
+    #[arg(long, conflicts_with = "plan")]
+    all: bool,
     /// Show the plan and change nothing, as `quorate plan` does.
     #[arg(short = 'n', long, alias = "dry-run", conflicts_with_all = ["plan", "yes"])]
     plan_only: bool,
@@ -57,6 +63,9 @@ pub async fn run(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    if arguments.all {
+        return Box::pin(all::run(arguments, console, reach)).await;
+    }
     if arguments.plan_only {
         let arguments =
             super::plan::Arguments::of(arguments.file.clone(), arguments.accept.clone());

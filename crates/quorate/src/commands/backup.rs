@@ -71,7 +71,7 @@ pub async fn run(
 }
 
 /// Where this machine keeps backups.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct DirectoryArgument {
     /// The directory for backups on this machine. Default: one in the cluster's state.
     #[arg(long, value_name = "DIR")]

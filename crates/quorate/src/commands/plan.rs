@@ -58,7 +58,7 @@ impl Arguments {
 }
 
 /// How a plan is written.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(super) struct How {
     #[command(flatten)]
     pub(super) output: OutputArgument,

@@ -3,14 +3,16 @@
 use clap::Args;
 use quorate_base::escape;
 use quorate_exec::observe;
-use quorate_plan::{Goal, HostState, Intent, spec::Cni, state};
+use quorate_plan::{Goal, Intent};
 
 use super::verb;
 use crate::{
+    cluster::ClusterFile,
     console::Console,
     exit::Exit,
     failure::Failure,
     reach::{Reach, wanted},
+    show::pending,
 };
 
 /// Apply the components' arguments, files and timers, one node at a time.
@@ -35,24 +37,26 @@ pub async fn run(
 ) -> Result<(), Failure> {
     verb.check("tune", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
-    let intent = wanted(&cluster, Goal::Converge, &verb.accept.accept, reach).await?;
-    let world = reach.world(&cluster, &intent).await?;
+    of_cluster(verb, &cluster, console, reach).await
+}
+
+pub(super) async fn of_cluster(
+    verb: &verb::VerbArguments,
+    cluster: &ClusterFile,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    let intent = wanted(cluster, Goal::Converge, &verb.accept.accept, reach).await?;
+    let world = reach.world(cluster, &intent).await?;
     let seen = observe(&world, &intent).await;
     let has_to_roll_back = intent.spec.control_plane.keys().any(|node| {
         let maintenance = seen.host(node).and_then(|facts| facts.maintenance.get());
         maintenance.is_ok_and(|maintenance| maintenance.restarts_pods)
     });
-    let flannel = HostState::from(state::FlannelAddresses {});
-    let corrects_flannel = intent.spec.network.cni == Cni::Flannel
-        && intent.spec.control_plane.keys().any(|node| {
-            flannel
-                .differences(node, &seen)
-                .is_ok_and(|found| !found.is_empty())
-        });
     if intent.spec.timers.is_empty()
         && intent.spec.settings.is_empty()
         && !has_to_roll_back
-        && !corrects_flannel
+        && pending::flannel(&intent.spec, &seen).is_none()
     {
         return Err(
             Failure::usage("the cluster file sets no timers, arguments or files")
@@ -71,7 +75,7 @@ pub async fn run(
     })?;
     verb::run(
         verb,
-        &cluster,
+        cluster,
         &Intent { goal, ..intent },
         &world,
         console,

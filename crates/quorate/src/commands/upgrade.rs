@@ -1,7 +1,7 @@
 //! `quorate upgrade`: brings all nodes to the Kubernetes version of the cluster file.
 
 pub(super) mod etcd;
-mod waypoints;
+pub(super) mod waypoints;
 
 use std::{num::NonZeroUsize, path::PathBuf};
 
@@ -9,7 +9,7 @@ use clap::Args;
 use quorate_backup::store::Store;
 use quorate_exec::operation::Planned;
 use quorate_plan::{
-    Ensure, Goal, HostState, Intent, NodeName, Refusal,
+    Acceptance, Ensure, Goal, HostState, Intent, NodeName, Refusal,
     planner::route::{self, Leg},
     version::Version,
     wire::BackupSource,
@@ -72,7 +72,7 @@ pub struct Arguments {
 }
 
 /// Where the backup before an upgrade goes.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct BackupArguments {
     #[command(flatten)]
     directory: DirectoryArgument,
@@ -111,26 +111,61 @@ pub async fn run(
     arguments.verb.check_unsaved("upgrade", console)?;
     let cluster = reach.cluster_file(&arguments.verb.file.file, console)?;
     cluster.say_warnings(console);
+    of_cluster(arguments, cluster, false, console, reach).await
+}
+
+impl Arguments {
+    /// Without options of its own.
+    pub(super) fn of(verb: verb::VerbArguments) -> Self {
+        Self {
+            to: None,
+            via: Vec::new(),
+            pause_after: None,
+            steps: None,
+            keep_certificates: false,
+            parallel: ParallelArgument {
+                workers: NonZeroUsize::MIN,
+            },
+            backup: BackupArguments::default(),
+            verb,
+        }
+    }
+}
+
+/// The steps that are left, and the cluster file of each version on the way.
+pub(super) async fn find_route(
+    cluster: &ClusterFile,
+    named: &[ClusterFile],
+    accepted: &[Acceptance],
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(route::Route, Vec<ClusterFile>), Failure> {
+    let look = existing::look(cluster, Goal::PlanUpgrade, accepted, console, reach);
+    let (intent, seen) = Box::pin(look).await?;
+    let waypoints = waypoints::all(cluster, named, &intent, &seen, console)?;
+    let releases = waypoints
+        .iter()
+        .map(waypoints::release)
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok((route::find(&intent, &seen, &releases), waypoints))
+}
+
+/// `asks_once`: the confirmation of the first step covers the others.
+pub(super) async fn of_cluster(
+    arguments: &Arguments,
+    cluster: ClusterFile,
+    asks_once: bool,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
     check(&cluster, arguments.to, arguments.pause_after.as_ref())?;
-    let (verb, backup) = (&arguments.verb, arguments.backup.of(&cluster)?);
+    let (mut verb, backup) = (arguments.verb.clone(), arguments.backup.of(&cluster)?);
     let cluster = Box::pin(existing::as_it_runs(cluster, console, reach)).await?;
     let named = waypoints::named(&cluster, &arguments.via)?;
     let mut done: Vec<Leg> = Vec::new();
     loop {
-        let (intent, seen) = Box::pin(existing::look(
-            &cluster,
-            Goal::PlanUpgrade,
-            &verb.accept.accept,
-            console,
-            reach,
-        ))
-        .await?;
-        let waypoints = waypoints::all(&cluster, &named, &intent, &seen, console)?;
-        let releases = waypoints
-            .iter()
-            .map(waypoints::release)
-            .collect::<Result<Vec<_>, _>>()?;
-        let route = route::find(&intent, &seen, &releases);
+        let (route, waypoints) =
+            find_route(&cluster, &named, &verb.accept.accept, console, reach).await?;
         let leg = route
             .legs
             .first()
@@ -182,7 +217,7 @@ pub async fn run(
         );
         let intent = wanted(of, goal, &verb.accept.accept, reach).await?;
         Box::pin(operate(
-            verb,
+            &verb,
             of,
             &intent,
             &backup,
@@ -192,6 +227,7 @@ pub async fn run(
         ))
         .await?;
         done.push(leg.clone());
+        verb.yes |= asks_once;
         // Later plans depend on the result of the first.
         if verb.plan_only || route.legs.len() == 1 {
             return Ok(());

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Which cluster, and how it is done.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct VerbArguments {
     #[command(flatten)]
     pub(super) file: FileArgument,

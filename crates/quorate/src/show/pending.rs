@@ -2,15 +2,40 @@
 
 use std::collections::BTreeSet;
 
-use quorate_plan::{Goal, Missing, Observation, Spec, state, version::Version};
+use quorate_plan::{
+    Goal, HostState, Missing, Observation, Spec, spec::Cni, state, version::Version,
+};
 
 /// A line for each difference, with its command.
 pub fn all(spec: &Spec, seen: &Observation) -> Vec<String> {
-    let timers = timers(spec, seen).ok().flatten().map(str::to_owned);
-    [version(spec, seen), settings(spec, seen), timers]
+    version(spec, seen)
         .into_iter()
-        .flatten()
+        .chain(of_tune(spec, seen))
         .collect()
+}
+
+/// The lines about what `tune` would change.
+pub fn of_tune(spec: &Spec, seen: &Observation) -> Vec<String> {
+    let timers = timers(spec, seen).ok().flatten();
+    let others = [timers, flannel(spec, seen)].map(|line| line.map(str::to_owned));
+    settings(spec, seen)
+        .into_iter()
+        .chain(others.into_iter().flatten())
+        .collect()
+}
+
+/// A line if `tune` would correct Flannel's addresses.
+pub fn flannel(spec: &Spec, seen: &Observation) -> Option<&'static str> {
+    let (node, wanted) = (
+        spec.control_plane.keys().next()?,
+        HostState::from(state::FlannelAddresses {}),
+    );
+    let differs = spec.network.cni == Cni::Flannel
+        && matches!(seen.api(), Ok(Some(_)))
+        && wanted
+            .differences(node, seen)
+            .is_ok_and(|found| !found.is_empty());
+    differs.then_some("Flannel is not bound to the addresses of the cluster file: `quorate tune` restarts it with them")
 }
 
 /// A line about what `upgrade` would change.

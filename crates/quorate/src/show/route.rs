@@ -28,6 +28,15 @@ fn interruption(spec: &Spec, leg: &Leg) -> &'static str {
     }
 }
 
+/// One step, as `apply --all` lists it.
+pub fn line(spec: &Spec, leg: &Leg) -> String {
+    format!(
+        "upgrade to {}, after a backup: {}",
+        name(leg),
+        interruption(spec, leg)
+    )
+}
+
 /// A numbered list.
 pub fn text(spec: &Spec, route: &Route) -> String {
     let mut out = format!(

@@ -19,7 +19,7 @@ use crate::{
 const FUTURE_KEY: &str = "the key of this machine";
 
 /// Who can decrypt a backup.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(in crate::commands) struct RecipientArgument {
     /// Encrypt for this public key: `age1…`, `ssh-ed25519 …` or `ssh-rsa …`. May be repeated. Default: those of the cluster file, or an identity that Quorate creates once on this machine.
     #[arg(long, value_name = "RECIPIENT")]

@@ -85,6 +85,19 @@ pub(super) fn all(
     Ok(found)
 }
 
+/// The cluster file with the version that runs. `None`: its components are not here.
+pub(in crate::commands) fn running(
+    cluster: &ClusterFile,
+    seen: &Observation,
+) -> Option<ClusterFile> {
+    let running = existing::version(&cluster.spec, seen)?;
+    let found = match cluster.spec.official() {
+        Some(_) => with_version(cluster, &running.to_string()).ok(),
+        None => bundles(cluster).find(|one| version_of(one) == Some(running)),
+    };
+    found.filter(|_| releases::SUPPORTED.contains(&running.minor()))
+}
+
 /// Its version and its etcd. This also finds out whether its bundle is missing.
 pub(super) fn release(cluster: &ClusterFile) -> Result<Release, Failure> {
     let images = cluster.intent(Goal::PlanUpgrade, &[])?.bundle.images;
