@@ -33,8 +33,8 @@
     # Local tasks run in the collection's directory, which its next installation deletes.
     quorate_backup_path: "{{ [lookup('ansible.builtin.env', 'PWD'), quorate_convert_backup | expanduser] | path_join }}"
     quorate_take: >-
-      {{ (['--backup', quorate_backup_path] if quorate_convert_backup else [])
-         + (['--backup-recipient'] | product(quorate_convert_backup_recipients) | flatten) }}
+      {{ (['--dir', quorate_backup_path] if quorate_convert_backup else [])
+         + (['--recipient'] | product(quorate_convert_backup_recipients) | flatten) }}
     quorate_goal: >-
       {{ ['--convert']
          + (['--undo'] if quorate_convert_undo | bool else [])

@@ -36,12 +36,12 @@
     # Local tasks run in the collection's directory, which its next installation deletes.
     quorate_backup_path: "{{ [lookup('ansible.builtin.env', 'PWD'), quorate_upgrade_backup | expanduser] | path_join }}"
     quorate_take: >-
-      {{ (['--backup', quorate_backup_path] if quorate_upgrade_backup else [])
-         + (['--backup-recipient'] | product(quorate_upgrade_backup_recipients) | flatten) }}
+      {{ (['--dir', quorate_backup_path] if quorate_upgrade_backup else [])
+         + (['--recipient'] | product(quorate_upgrade_backup_recipients) | flatten) }}
     quorate_goal: >-
       {{ ['--upgrade=' ~ quorate_upgrade_to, '--parallel=' ~ quorate_upgrade_parallel]
          + (['--keep-certificates'] if quorate_upgrade_keep_certificates | bool else [])
-         + (['--pause-after-node=' ~ quorate_upgrade_pause_after] if quorate_upgrade_pause_after else []) }}
+         + (['--pause-after=' ~ quorate_upgrade_pause_after] if quorate_upgrade_pause_after else []) }}
     quorate_moves_pods: true
     # The fix for a failed upgrade may be another operation, such as `quorate replace`.
     quorate_releases_on_failure: true

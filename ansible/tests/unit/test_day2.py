@@ -83,7 +83,7 @@ def test_an_upgrade_shows_its_backup(tmp_path):
     variables["quorate_upgrade_keep_certificates"] = "yes"
     code, output, _, log = run(tmp_path, "upgrade", variables, [{"cp-1": [step("cp-1", "master", "upgraded", did("x"))]}])
     assert code == 0 and "/safe/demo.age" in output, output
-    take = "take --upgrade=1.36.3 --parallel=1 --keep-certificates --pause-after-node=cp-1 --backup /safe"
+    take = "take --upgrade=1.36.3 --parallel=1 --keep-certificates --pause-after=cp-1 --dir /safe"
     assert log == [take, "ask", "act cp-1 upgraded", "ask", "release", "settle"]
 
 
@@ -107,4 +107,4 @@ def test_a_relative_backup_directory_is_not_in_the_collection(tmp_path, monkeypa
     variables = {"quorate_upgrade_to": "1.36.3", "quorate_upgrade_backup": "safe"}
     code, output, _, log = run(tmp_path, "upgrade", variables, [{"cp-1": [step("cp-1", "master", "upgraded", did("x"))]}])
     assert code == 0, output
-    assert log[0].endswith(" --backup %s/safe" % tmp_path)
+    assert log[0].endswith(" --dir %s/safe" % tmp_path)

@@ -383,7 +383,7 @@ def test_the_backup_of_a_conversion_goes_where_it_is_told(play):
     given = '{"quorate_convert_backup": "/mnt/safe", "quorate_convert_backup_recipients": ["age1a", "age1b"]}'
     code, output, _ = made.run("-e", given, playbook="convert")
     assert code == 0, output
-    assert made.log() == ["take --convert --backup /mnt/safe --backup-recipient age1a --backup-recipient age1b", "status"]
+    assert made.log() == ["take --convert --dir /mnt/safe --recipient age1a --recipient age1b", "status"]
 
 
 def test_check_mode_shows_what_a_conversion_would_do(play):

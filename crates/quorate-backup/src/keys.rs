@@ -27,6 +27,12 @@ pub enum KeyError {
         "`{0}` is not a recipient of age: expected `age1…`, as `age-keygen -y` prints it, `ssh-ed25519 …`, or `ssh-rsa …` with 2048 to 4096 bits. Post-quantum keys (`age-keygen -pq`) are not supported"
     )]
     Recipient(String),
+    /// The backup could not be opened again.
+    #[error(
+        "there are too many recipients: expected at most {}; an RSA key counts as 7",
+        BackupSchedule::RECIPIENTS_MAX
+    )]
+    TooMany,
     /// The file contains no identity.
     #[error("`{}` holds no age identity: expected a line `AGE-SECRET-KEY-1…`, or a private Ed25519 or RSA key of OpenSSH", .0.display())]
     Identity(PathBuf),
@@ -218,6 +224,9 @@ fn parse_recipient(text: &str) -> Result<(Box<dyn age::Recipient>, String), KeyE
 /// # Errors
 /// If a recipient is invalid, or the header cannot be written.
 pub fn encrypt<W: Write>(recipients: &[String], out: W) -> Result<StreamWriter<W>, KeyError> {
+    if !BackupSchedule::fit_one_backup(recipients) {
+        return Err(KeyError::TooMany);
+    }
     let to: Vec<_> = recipients
         .iter()
         .map(|text| parse_recipient(text))
@@ -225,4 +234,23 @@ pub fn encrypt<W: Write>(recipients: &[String], out: W) -> Result<StreamWriter<W
     age::Encryptor::with_recipients(to.iter().map(|(key, _)| &**key))
         .and_then(|encryptor| Ok(encryptor.wrap_output(out)?))
         .map_err(KeyError::Encrypt)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_for_the_most_recipients_opens() {
+        let (key, recipient) = Identities::generate();
+        let mut recipients = vec![recipient; BackupSchedule::RECIPIENTS_MAX];
+        let sealed = encrypt(&recipients, Vec::new()).unwrap().finish().unwrap();
+        let identities = Identities::parse(Path::new("key"), &key).unwrap();
+        assert!(identities.decrypt(sealed.as_slice()).is_ok());
+        recipients.push(recipients[0].clone());
+        assert!(matches!(
+            encrypt(&recipients, Vec::new()),
+            Err(KeyError::TooMany)
+        ));
+    }
 }

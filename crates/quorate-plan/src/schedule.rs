@@ -57,6 +57,21 @@ impl BackupSchedule {
         }
     }
 
+    /// Whether a backup for all these recipients can be opened. Its header may have 32 KiB, and an RSA key takes the room of seven others.
+    pub fn fit_one_backup(recipients: &[String]) -> bool {
+        let room = |recipient: &String| {
+            if recipient.starts_with("ssh-rsa") {
+                7
+            } else {
+                1
+            }
+        };
+        recipients.iter().map(room).sum::<usize>() <= Self::RECIPIENTS_MAX
+    }
+
+    /// See [`Self::fit_one_backup`].
+    pub const RECIPIENTS_MAX: usize = 280;
+
     /// Fills in missing recipients. Those of the nodes' `current` schedule come before the operator's `own`, so that another operator never replaces
     /// the key by accident. `None`: there are none at all.
     pub fn with_recipients(&self, current: Option<&Self>, own: &[String]) -> Option<Self> {

@@ -215,8 +215,14 @@ impl ClusterFile {
 
     /// Prints a hint if a host could not be observed and no host key was ever pinned, because that is the likely cause.
     pub fn hint_at_trust(&self, seen: &Observation, console: &mut Console) {
-        let unknown = seen.hosts.values().any(|host| host.get().is_err());
-        if !self.spec.local() && unknown && !self.state().known_hosts().exists() {
+        if seen.hosts.values().any(|host| host.get().is_err()) {
+            self.hint_at_keys(console);
+        }
+    }
+
+    /// Prints that hint, unless a host key was ever pinned.
+    pub fn hint_at_keys(&self, console: &mut Console) {
+        if !self.spec.local() && !self.state().known_hosts().exists() {
             let label = console.paint_err().paint(Style::Bold, "hint:");
             console.say(format!(
                 "{label} `quorate trust -f {}` shows the hosts' keys and pins them",

@@ -38,6 +38,7 @@ pub(super) fn check(findings: &mut Findings<'_>, keys: Backups) -> BackupSchedul
             ),
         }
     }
+    let list_span = keys.recipients.as_ref().map(|list| list.span.clone());
     for At { value, span } in keys.recipients.into_iter().flat_map(|list| list.value) {
         // The operator's machine verifies the checksum.
         match BackupSchedule::recipient(&value) {
@@ -48,6 +49,17 @@ pub(super) fn check(findings: &mut Findings<'_>, keys: Backups) -> BackupSchedul
                 "expected a public key, `age1…`, `ssh-ed25519 …` or `ssh-rsa …`".into(),
             ),
         }
+    }
+    if let Some(span) = list_span.filter(|_| !BackupSchedule::fit_one_backup(&schedule.recipients))
+    {
+        wrong(
+            span,
+            "there are too many recipients",
+            format!(
+                "expected at most {}; an RSA key counts as 7",
+                BackupSchedule::RECIPIENTS_MAX
+            ),
+        );
     }
     if let Some(At { value, span }) = keys.s3 {
         match value.parse() {

@@ -1,6 +1,8 @@
 //! The goal of an operation whose requests another program relays: the arguments that `lock take` and `step next` share. Each goal is checked by the
 //! code of its own command. Start at [`GoalArgument::intent`].
 
+use std::str::FromStr;
+
 use clap::{ArgGroup, Args};
 use quorate_base::escape;
 use quorate_exec::{Environment, identity, observe};
@@ -35,18 +37,16 @@ pub(super) struct GoalArgument {
     /// Roll a conversion back. Only possible while a single control-plane node votes.
     #[arg(long, requires = "convert", conflicts_with = "pause_after")]
     undo: bool,
-    /// Stop the conversion after this checkpoint: backup, certificate, configuration, cluster-info, kube-proxy or kubeconfigs.
-    #[arg(long, requires = "convert", value_name = "CHECKPOINT")]
-    pause_after: Option<Checkpoint>,
+    /// Stop a conversion after this checkpoint: backup, certificate, configuration, cluster-info, kube-proxy or kubeconfigs. Stop an upgrade after
+    /// the static pods of this control-plane node, or after the kubelet of this worker.
+    #[arg(long, alias = "pause-after-node", value_name = "CHECKPOINT|NODE")]
+    pause_after: Option<String>,
     /// Remove this node, as `quorate remove` does.
     #[arg(long, value_name = "NODE")]
     remove: Option<NodeName>,
     /// Upgrade to this version, as `quorate upgrade` does. The cluster file must name it too.
     #[arg(long, value_name = "VERSION", value_parser = upgrade::version)]
     upgrade: Option<Version>,
-    /// Stop the upgrade after the static pods of this control-plane node, or after the kubelet of this worker.
-    #[arg(long, value_name = "NODE")]
-    pause_after_node: Option<NodeName>,
     /// Do not renew the certificates in the upgrade.
     #[arg(long)]
     keep_certificates: bool,
@@ -104,14 +104,8 @@ impl GoalArgument {
             (
                 "--pause-after",
                 self.pause_after.is_some(),
-                "--convert",
-                self.convert,
-            ),
-            (
-                "--pause-after-node",
-                self.pause_after_node.is_some(),
-                "--upgrade",
-                upgrade,
+                "--convert or --upgrade",
+                self.convert || upgrade,
             ),
             (
                 "--expiring-within",
@@ -161,8 +155,18 @@ impl GoalArgument {
         ];
         match needs.into_iter().find(|(_, given, _, met)| *given && !met) {
             Some((option, _, other, _)) => Err(Failure::usage(format!("{option} needs {other}"))),
-            None => Ok(()),
+            None if upgrade => self.pause_after::<NodeName>().map(drop),
+            None => self.pause_after::<Checkpoint>().map(drop),
         }
+    }
+
+    fn pause_after<T: FromStr<Err: std::error::Error + 'static>>(
+        &self,
+    ) -> Result<Option<T>, Failure> {
+        let parsed = self.pause_after.as_deref().map(str::parse).transpose();
+        parsed.map_err(|error: T::Err| {
+            Failure::doing(Exit::Usage, "--pause-after is invalid", &error)
+        })
     }
 
     /// The intent, and the connection to its hosts. Only maintenance observes them: it continues an interrupted one.
@@ -194,10 +198,11 @@ impl GoalArgument {
             return remove::goal(cluster, node);
         }
         if self.upgrade.is_some() {
-            upgrade::check(cluster, self.upgrade, self.pause_after_node.as_ref())?;
+            let pause_after = self.pause_after()?;
+            upgrade::check(cluster, self.upgrade, pause_after.as_ref())?;
             return Ok(Goal::Upgrade {
                 keeps_certificates: self.keep_certificates,
-                pause_after: self.pause_after_node.clone(),
+                pause_after,
                 parallel: self.parallel.workers,
             });
         }
@@ -209,7 +214,7 @@ impl GoalArgument {
             (false, _) => Goal::Converge,
             (true, true) => Goal::Unconvert,
             (true, false) => Goal::Convert {
-                pause_after: self.pause_after,
+                pause_after: self.pause_after()?,
             },
         })
     }
@@ -255,6 +260,8 @@ mod tests {
             "--convert --undo",
             "--remove w-1",
             "--upgrade 1.36.3 --pause-after-node cp-1 --parallel 3",
+            "--upgrade 1.36.3 --pause-after cp-1",
+            "--convert --pause-after backup",
             "--renew-certs --node cp-1 --expiring-within 30",
             "--maintain --all --reboot --parallel 2",
             r#"--maintain --node w-1 --command ["true"] --timeout 2h --reboot"#,
@@ -268,7 +275,8 @@ mod tests {
         for line in [
             "--remove w-1 --upgrade 1.36.3",
             "--upgrade 1.36.3 --node cp-1",
-            "--upgrade 1.36.3 --pause-after backup",
+            "--convert --pause-after cp-1",
+            "--remove w-1 --pause-after cp-1",
             "--upgrade 1.36.3 --undo",
             "--renew-certs --reboot",
             "--reboot --all",

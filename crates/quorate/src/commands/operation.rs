@@ -45,8 +45,26 @@ pub(super) async fn plan<H: Hosts, I: Infra>(
     world: &Environment<H, I>,
     console: &mut Console,
 ) -> Result<Planned, Failure> {
+    plan_for(None, intent, world, console).await
+}
+
+/// Like [`plan`], for a cluster that may be `new` to this operator: the first wait also says what that may need.
+pub(super) async fn plan_for<H: Hosts, I: Infra>(
+    mut new: Option<&ClusterFile>,
+    intent: &Intent,
+    world: &Environment<H, I>,
+    console: &mut Console,
+) -> Result<Planned, Failure> {
     let interrupts = console.interrupts()?;
-    let mut report = |hosts: &[Waiting], at_most| say_hosts(hosts, at_most, console);
+    let mut report = |hosts: &[Waiting], at_most| {
+        say_hosts(hosts, at_most, console);
+        if let Some(cluster) = new
+            .take()
+            .filter(|cluster| !cluster.state().runs().exists())
+        {
+            cluster.hint_at_keys(console);
+        }
+    };
     let planned = Planned::new(world, intent, &mut report);
     interrupts.interruptible(planned).await
 }
