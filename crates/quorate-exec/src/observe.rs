@@ -35,7 +35,8 @@ pub const LOOK_MAX: Duration = Duration::from_secs(60);
 /// What hosts have to observe besides themselves, for this intent.
 pub fn look_for(intent: &Intent) -> Look {
     Look {
-        compatibility: intent.goal == quorate_plan::Goal::PlanUpgrade,
+        compatibility: intent.goal.profile().observing
+            == quorate_plan::intent::Observing::Compatibility,
         cluster: intent.spec.name.clone(),
         endpoint: Some(intent.spec.endpoint.clone()),
         dns: dns_address(&intent.spec.network.services),

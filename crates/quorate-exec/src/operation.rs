@@ -158,18 +158,7 @@ pub async fn dns_follow_up<H: Hosts, I: Infra>(
     intent: &Intent,
     seen: &Observation,
 ) -> Option<(Intent, Planned)> {
-    let moves_pods = matches!(
-        intent.goal,
-        Goal::Replace { .. }
-            | Goal::Remove { .. }
-            | Goal::Repair
-            | Goal::Reboot { .. }
-            | Goal::Maintain { .. }
-            | Goal::Upgrade { .. }
-            | Goal::Restore { .. }
-            | Goal::Convert { pause_after: None }
-    );
-    if !moves_pods {
+    if !intent.goal.profile().moves_pods {
         return None;
     }
     dns_spread(world, intent, seen).await

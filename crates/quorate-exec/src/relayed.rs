@@ -24,7 +24,7 @@ use crate::{
     fence::HeldLock,
     observe::{TimedObservation, arriving_max},
     pace,
-    run::{act_on, ended, is_final, refused},
+    run::{act_on, ended, refused},
     seam::{Environment, HostError, Hosts, Infra, Ticket},
     side_by_side::side_by_side,
 };
@@ -262,7 +262,9 @@ async fn open_stage<H: Hosts, I: Infra>(
         };
         // The previous round may have changed the cluster a moment ago.
         let patience = match &hold {
-            Hold::Refused(refusals) if refusals.iter().any(is_final) => Duration::ZERO,
+            Hold::Refused(refusals) if refusals.iter().any(quorate_plan::Refusal::is_permanent) => {
+                Duration::ZERO
+            }
             Hold::Refused(_) | Hold::PlanChanged(_) | Hold::More(_) => pace::SETTLING_MAX,
             Hold::Waiting(_) => arriving_max(observed.now()).max(pace::SETTLING_MAX),
         };

@@ -11,8 +11,7 @@ use std::{
 
 use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{
-    Event, Goal, Intent, Observation, Operator, Place, Plan, Planning, Quorum, Refusal, Stage,
-    Step,
+    Event, Intent, Observation, Operator, Place, Plan, Planning, Quorum, Refusal, Stage, Step,
     event::Verdict,
     guard::passed_over,
     next::{Decision, Hold, Next, next},
@@ -86,17 +85,11 @@ async fn run_planned<H: Hosts, I: Infra>(
     });
     let mut held = None;
     let verdict = run.to_the_end(operator, &mut held).await;
-    // What stops these is fixed with other commands, such as `replace`. The hosts' records of an upgrade keep out those that would do harm.
-    let needs_a_fix = matches!(
-        intent.goal,
-        Goal::Upgrade { .. }
-            | Goal::UpgradeEtcd { .. }
-            | Goal::Defragment { .. }
-            | Goal::Tune { .. }
-    ) && matches!(
-        verdict,
-        Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unknown { .. }
-    );
+    let needs_a_fix = intent.goal.profile().unlocks_after_failure
+        && matches!(
+            verdict,
+            Verdict::Refused { .. } | Verdict::Failed { .. } | Verdict::Unknown { .. }
+        );
     if let Some(held) = held
         && (matches!(verdict, Verdict::Done | Verdict::More) || needs_a_fix || !run.acted.get())
     {
@@ -433,10 +426,12 @@ fn patience(hold: &Hold, acted: bool, arriving: Duration) -> Duration {
         // Machines that have just started need a while until they serve. The operator need not approve that.
         Hold::More(plan) if plan.begins_with_waiting() => pace::SETTLING_MAX,
         Hold::More(_) => pace::UNITS_MAX,
-        Hold::Refused(refusals) if refusals.iter().any(is_final) => Duration::ZERO,
+        Hold::Refused(refusals) if refusals.iter().any(Refusal::is_permanent) => Duration::ZERO,
         Hold::Refused(_) | Hold::PlanChanged(_) if acted => pace::SETTLING_MAX,
         // Before the first action, only missing information may still appear. One failed observation is not conclusive.
-        Hold::Refused(refusals) if refusals.iter().all(may_pass) => pace::FIRST_LOOK_MAX,
+        Hold::Refused(refusals) if refusals.iter().all(Refusal::is_transient) => {
+            pace::FIRST_LOOK_MAX
+        }
         Hold::Refused(_) => Duration::ZERO,
         // An API server may become unready between the approval and the first action. That is no reason to ask the operator again.
         Hold::PlanChanged(change) if change.only_waits() => pace::SETTLING_MAX,
@@ -493,40 +488,6 @@ pub(crate) fn refused(refusals: Vec<Refusal>) -> Verdict {
 
 fn is_missing(refusal: &Refusal) -> bool {
     refusal.code() == RefusalCode::Missing
-}
-
-/// Whether a refusal may resolve without a change: a host or the endpoint did not respond once, etcd's leadership was moving, or a DNS record
-/// is still cached.
-fn may_pass(refusal: &Refusal) -> bool {
-    matches!(
-        refusal.code(),
-        RefusalCode::Missing
-            | RefusalCode::WouldLoseQuorum
-            | RefusalCode::UpgradeBlocked
-            | RefusalCode::EndpointSilent
-            | RefusalCode::EndpointHairpin
-            | RefusalCode::EndpointRecords
-            | RefusalCode::EndpointBypassed
-            | RefusalCode::EndpointUndeclared
-    )
-}
-
-/// Whether waiting cannot resolve a refusal, because its cause is another operator or is in files and programs.
-pub(crate) fn is_final(refusal: &Refusal) -> bool {
-    matches!(
-        refusal.code(),
-        RefusalCode::LockLost
-            | RefusalCode::OperationInProgress
-            | RefusalCode::ForeignHost
-            | RefusalCode::JoiningNodeDiffers
-            | RefusalCode::KnownBadVersion
-            | RefusalCode::BundleVersion
-            | RefusalCode::BackupMismatch
-            | RefusalCode::EncryptionDiffers
-            | RefusalCode::ExternalCa
-            | RefusalCode::RestoreUnfinished
-            | RefusalCode::RestoreDataLost
-    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_plan::{Goal, Intent, NodeName};
+use quorate_plan::{Intent, NodeName, intent::Observing};
 use tokio::{sync::Mutex, time::timeout};
 
 /// How long a node that does not respond delays the next one.
@@ -21,10 +21,7 @@ pub(crate) struct Turns<'a> {
 impl<'a> Turns<'a> {
     /// For other goals, the time of an observation matters more.
     pub(crate) fn of(intent: &'a Intent) -> Self {
-        let rolls = matches!(
-            intent.goal,
-            Goal::Upgrade { .. } | Goal::Reboot { .. } | Goal::Maintain { .. }
-        );
+        let rolls = intent.goal.profile().observing == Observing::InTurns;
         let nodes = intent.spec.control_plane.keys().filter(|_| rolls);
         Self {
             nodes: nodes.collect(),

@@ -1,9 +1,10 @@
 //! What an operator wants: the cluster file, a goal, and the accepted risks.
 
+mod goal;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    num::NonZeroUsize,
     str::FromStr,
 };
 
@@ -11,14 +12,11 @@ use quorate_base::escape;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::goal::{Goal, GoalProfile, Observing};
 use crate::{
-    MemberId, NodeName, Spec,
-    backup::BackupDescription,
-    certificates::SignedCertificate,
+    NodeName, Spec,
     name::NameError,
     refusal_code::RefusalCode,
-    restore::Restore,
-    schedule::BackupSchedule,
     spec::{Cni, Machine, NetworkSpec, Role},
 };
 
@@ -197,129 +195,6 @@ pub struct BundleRef {
     pub images: BTreeMap<String, String>,
 }
 
-/// The goal of a command. Each goal has its own file in [`crate::planner`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Goal {
-    /// The cluster matches its file: missing control-plane nodes join, and members and workers that the file no longer names are removed.
-    Converge,
-    /// One node is replaced, and nothing else is changed. [`Goal::replace`] creates this, because it looks up the member.
-    Replace {
-        /// The node to replace.
-        node: NodeName,
-        /// The new host. The file names it, and no longer names `node`. `None`: the same host joins again after a reset.
-        with: Option<NodeName>,
-        /// The member to remove. Without its ID, the old and the new member of the same host could not be distinguished. `None`: the host has no
-        /// member any more.
-        member: Option<MemberId>,
-        /// The UID of the Node to delete, for the same reason, if a worker joins again.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        uid: Option<String>,
-    },
-    /// One member that the file no longer names is removed, and nothing else is changed.
-    Remove {
-        /// The node to remove.
-        node: NodeName,
-    },
-    /// Interrupted operations are rolled back, and what they left behind is deleted. No node joins.
-    Repair,
-    /// A cluster that another tool created with one control-plane node gets the endpoint and the control-plane nodes in the file.
-    Convert {
-        /// Where to pause. `None`: the conversion does not pause.
-        pause_after: Option<Checkpoint>,
-    },
-    /// A conversion is rolled back. This is possible while a single control-plane node votes.
-    Unconvert,
-    /// Clients outside the cluster are refused at the address that the cluster had before its endpoint, once none of them has connected for a given
-    /// time.
-    RetireOldAddress {
-        /// The time without such a connection, in seconds.
-        quiet_for_s: u64,
-    },
-    /// All clients may use that address again.
-    KeepOldAddress,
-    /// Certificates of control-plane nodes are renewed if they expire soon.
-    #[serde(rename_all = "camelCase")]
-    RenewCertificates {
-        /// The nodes. Empty: all control-plane nodes.
-        nodes: BTreeSet<NodeName>,
-        /// A certificate that expires within this many days is renewed.
-        within_days: u32,
-        /// Certificates of an external CA, by node and file. If there are any, they are installed instead, whenever the current ones expire.
-        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-        signed: BTreeMap<NodeName, BTreeMap<String, SignedCertificate>>,
-    },
-    /// Nodes are rebooted, one after the other. [`Goal::reboot`] creates this, because it looks up the boot IDs.
-    Reboot {
-        /// The boot ID that each node had when the operator asked for it. A node with another one has booted since.
-        boots: BTreeMap<NodeName, String>,
-        /// Number of workers at a time.
-        #[serde(default = "one")]
-        parallel: NonZeroUsize,
-    },
-    /// A command runs on nodes, one after the other. [`Goal::maintain`] creates this.
-    Maintain {
-        /// The nodes, as in [`Goal::Reboot`].
-        boots: BTreeMap<NodeName, String>,
-        /// Number of workers at a time.
-        parallel: NonZeroUsize,
-        /// The command.
-        command: HostCommand,
-        /// Whether each node reboots after it.
-        reboot: bool,
-    },
-    /// etcd's members free unused space, one after the other. [`Goal::defragment`] creates this.
-    Defragment {
-        /// Distinguishes it from earlier defragmentations.
-        id: String,
-        /// The node that comes last, because it led etcd at the beginning.
-        last: Option<NodeName>,
-        /// Whether the history is discarded first.
-        compact: bool,
-    },
-    /// The control-plane nodes run with these timers, and all nodes with the settings of the file.
-    Tune {
-        /// The flags that set them.
-        flags: crate::timers::TimerFlags,
-    },
-    /// All nodes run the Kubernetes version of the file.
-    #[serde(rename_all = "camelCase")]
-    Upgrade {
-        /// The node after which to pause: after the static pods of a control-plane node, or the kubelet of a worker.
-        pause_after: Option<NodeName>,
-        /// Number of workers at a time.
-        parallel: NonZeroUsize,
-        /// Certificates are not renewed.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        keeps_certificates: bool,
-    },
-    /// The route of an upgrade is found. This goal only selects what is observed, and has no steps.
-    PlanUpgrade,
-    /// All members run another patch release of etcd.
-    UpgradeEtcd {
-        /// Its image.
-        image: String,
-    },
-    /// Faults are injected and reverted, see [`crate::drill`]. This goal only names the lock, and has no steps.
-    Drill,
-    /// All control-plane nodes take backups.
-    ScheduleBackups {
-        /// `None`: they stop.
-        schedule: Option<BackupSchedule>,
-    },
-    /// All control-plane nodes of the file get the data of a backup.
-    Restore {
-        /// The attempt, new or continued.
-        restore: Box<Restore>,
-        /// The backup.
-        backup: Box<BackupDescription>,
-    },
-}
-
-fn one() -> NonZeroUsize {
-    NonZeroUsize::MIN
-}
-
 /// An operator's command for hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -444,101 +319,6 @@ impl FromStr for Checkpoint {
     fn from_str(raw: &str) -> Result<Self, CheckpointError> {
         let mut all = Self::ALL.into_iter();
         all.find(|one| one.name() == raw).ok_or(CheckpointError)
-    }
-}
-
-impl fmt::Display for Goal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Converge => f.write_str("apply"),
-            Self::Replace {
-                node,
-                with: Some(with),
-                ..
-            } => write!(f, "replace {node} --with {with}"),
-            Self::Replace { node, .. } => write!(f, "replace {node}"),
-            Self::Remove { node } => write!(f, "remove {node}"),
-            Self::Drill => f.write_str("drill"),
-            Self::PlanUpgrade => f.write_str("upgrade --plan-only"),
-            Self::UpgradeEtcd { image } => {
-                write!(f, "etcd upgrade --image {}", escape::line(image))
-            }
-            Self::Repair => f.write_str("repair"),
-            Self::Convert { pause_after: None } => f.write_str("convert"),
-            Self::Convert {
-                pause_after: Some(checkpoint),
-            } => write!(f, "convert --pause-after {checkpoint}"),
-            Self::Unconvert => f.write_str("convert --undo"),
-            Self::RetireOldAddress { quiet_for_s } => {
-                write!(
-                    f,
-                    "convert --retire-old-endpoint --quiet-for {quiet_for_s}s"
-                )
-            }
-            Self::Defragment { compact: true, .. } => f.write_str("etcd defrag --compact"),
-            Self::Defragment { .. } => f.write_str("etcd defrag"),
-            Self::Tune { .. } => f.write_str("tune"),
-            Self::KeepOldAddress => f.write_str("convert --keep-old-endpoint"),
-            Self::Restore { restore, .. } if restore.recovers => f.write_str("recover"),
-            Self::Restore { .. } => f.write_str("restore"),
-            Self::ScheduleBackups { schedule: None } => f.write_str("backup schedule --off"),
-            Self::ScheduleBackups { .. } => f.write_str("backup schedule"),
-            Self::Reboot { boots, parallel } => {
-                f.write_str("reboot")?;
-                boots.keys().try_for_each(|node| write!(f, " {node}"))?;
-                write_parallel(f, *parallel)
-            }
-            Self::Maintain {
-                boots,
-                parallel,
-                command,
-                reboot,
-            } => {
-                f.write_str(if *reboot {
-                    "maintain --reboot"
-                } else {
-                    "maintain"
-                })?;
-                boots.keys().try_for_each(|node| write!(f, " {node}"))?;
-                write_parallel(f, *parallel)?;
-                write!(f, " --timeout {}s -- {command}", command.timeout_s)
-            }
-            Self::Upgrade {
-                pause_after,
-                parallel,
-                keeps_certificates,
-            } => {
-                f.write_str("upgrade")?;
-                if *keeps_certificates {
-                    f.write_str(" --keep-certificates")?;
-                }
-                pause_after
-                    .iter()
-                    .try_for_each(|node| write!(f, " --pause-after {node}"))?;
-                write_parallel(f, *parallel)
-            }
-            Self::RenewCertificates {
-                nodes,
-                within_days,
-                signed,
-            } => {
-                f.write_str("certs renew")?;
-                for node in nodes {
-                    write!(f, " {node}")?;
-                }
-                match signed.is_empty() {
-                    true => write!(f, " --expiring-within {within_days}"),
-                    false => f.write_str(" --signed DIR"),
-                }
-            }
-        }
-    }
-}
-
-fn write_parallel(f: &mut fmt::Formatter<'_>, parallel: NonZeroUsize) -> fmt::Result {
-    match parallel.get() {
-        1 => Ok(()),
-        more => write!(f, " --parallel {more}"),
     }
 }
 

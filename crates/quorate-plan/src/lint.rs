@@ -36,7 +36,14 @@ impl std::fmt::Display for Finding {
 /// # Errors
 /// [`Refusal::UnsoundPlan`] with all findings.
 pub fn sound(plan: &Plan, seen: &Observation) -> Result<(), Refusal> {
-    let findings = lint(plan, seen);
+    verdict(&lint(plan, seen))
+}
+
+/// Like [`sound`], from the findings.
+///
+/// # Errors
+/// If there are any.
+pub fn verdict(findings: &[Finding]) -> Result<(), Refusal> {
     if findings.is_empty() {
         return Ok(());
     }

@@ -91,19 +91,8 @@ pub fn next(
     let reached = |step: &Step| matches!(step.status(seen), Status::Reached(_));
     // Each host checks the change again with its own observation. This check avoids starting a stage that a host would refuse.
     let permitted = |change: &Change| permit(seen, change, &intent.accepted).map(drop);
-    let has_rejoined = || {
-        matches!(intent.goal, Goal::Upgrade { .. })
-            && approved.is_some_and(adds_voter)
-            && !adds_voter(&planning.plan)
-    };
-    let stage = choose(planning, approved, reached, permitted).map_err(|hold| match hold {
-        // The join has undone the node's reset, so not all approved steps are reached any more.
-        Hold::PlanChanged(_) if has_rejoined() => Hold::More(planning.plan.clone()),
-        hold => hold,
-    })?;
-    if stage.is_some() {
-        lint::sound(&planning.plan, seen).map_err(|refusal| Hold::Refused(vec![refusal]))?;
-    }
+    let sound = || lint::sound(&planning.plan, seen);
+    let stage = choose(planning, approved, &intent.goal, reached, permitted, sound)?;
     Ok(stage.map(|stage| Next {
         stage: stage.clone(),
         left: planning.plan.len(),
@@ -115,15 +104,17 @@ fn adds_voter(plan: &Plan) -> bool {
     changes.any(|change| matches!(change, Some(Change::AddVoter { .. })))
 }
 
-/// The same decision, for callers that determine themselves which steps are reached and which changes are permitted.
+/// The same decision, for callers that determine themselves which steps are reached, which changes are permitted, and whether the plan is sound.
 ///
 /// # Errors
 /// Like [`next`].
 pub fn choose<'a>(
     planning: &'a Planning,
     approved: Option<&Plan>,
+    goal: &Goal,
     reached: impl Fn(&Step) -> bool,
     permitted: impl FnOnce(&Change) -> Result<(), Refusal>,
+    sound: impl FnOnce() -> Result<(), Refusal>,
 ) -> Result<Option<&'a Stage>, Hold> {
     let Planning {
         plan,
@@ -136,8 +127,11 @@ pub fn choose<'a>(
     if let Some(approved) = approved
         && let Err(plan_change) = plan.rest_of(approved)
     {
+        // In an upgrade, a join undoes the node's reset, so not all approved steps are reached any more.
+        let has_rejoined =
+            matches!(goal, Goal::Upgrade { .. }) && adds_voter(approved) && !adds_voter(plan);
         return Err(
-            match !approved.is_empty() && approved.steps().all(reached) {
+            match has_rejoined || (!approved.is_empty() && approved.steps().all(reached)) {
                 true => Hold::More(plan.clone()),
                 false => Hold::PlanChanged(plan_change),
             },
@@ -155,5 +149,6 @@ pub fn choose<'a>(
     if let Some(change) = &stage.change {
         permitted(change).map_err(|refusal| Hold::Refused(vec![refusal]))?;
     }
+    sound().map_err(|refusal| Hold::Refused(vec![refusal]))?;
     Ok(Some(stage))
 }

@@ -19,6 +19,7 @@ use crate::{
     dry_run::ManifestDifference,
     health::Accounts,
     observation::{ConnectedClient, Stored},
+    refusal_code::Persistence,
     seen::Missing,
     step::PlanChange,
     version::Version,
@@ -28,7 +29,7 @@ use text::{REPAIR, clients, joined, lines, list, unavailable, whose_alarm};
 macro_rules! refusals {
     (@accepted accepted) => { true };
     (@accepted) => { false };
-    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(as $renamed:literal)? $(, $accepted:ident)? {
+    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(as $renamed:literal)? $(, $accepted:ident)?; $persistence:ident {
         $($(#[$field_doc:meta])* $field:ident: $Type:ty,)*
     } => $message:literal $(, $argument:expr)*;)*) => {
         /// Why Quorate does not do something.
@@ -69,6 +70,16 @@ macro_rules! refusals {
 refusal_table!(refusals);
 
 impl Refusal {
+    /// Whether it may resolve without any change.
+    pub fn is_transient(&self) -> bool {
+        self.code().persistence() == Persistence::Transient
+    }
+
+    /// Whether waiting cannot resolve it.
+    pub fn is_permanent(&self) -> bool {
+        self.code().persistence() == Persistence::Permanent
+    }
+
     /// Whether an operator accepted this refusal by name, for exactly the node that it is about.
     pub fn accepted(&self, accepted: &BTreeSet<Acceptance>) -> bool {
         self.acceptable_for().is_some_and(|node| {

@@ -5,11 +5,22 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Whether waiting can resolve a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Persistence {
+    /// It may resolve at any time: a host or the endpoint did not respond once, etcd's leadership was moving, or a DNS record is still cached.
+    Transient,
+    /// It may resolve while the cluster settles after a change.
+    Settles,
+    /// Its cause is another operator, or is in files and programs.
+    Permanent,
+}
+
 macro_rules! codes {
     (@accepted accepted) => { true };
     (@accepted) => { false };
     (@first $first:literal $($second:literal)?) => { $first };
-    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(as $renamed:literal)? $(, $accepted:ident)? {
+    ($($(#[$doc:meta])* $Refusal:ident = $name:literal $(as $renamed:literal)? $(, $accepted:ident)?; $persistence:ident {
         $($(#[$field_doc:meta])* $field:ident: $Type:ty,)*
     } => $message:literal $(, $argument:expr)*;)*) => {
         /// A refusal's name, as messages, runbooks and `--accept` use it.
@@ -35,6 +46,11 @@ macro_rules! codes {
             /// Its runbook in `docs/runbooks`: the meaning, what to check, what to do, and what to avoid.
             pub fn runbook(self) -> &'static str {
                 match self { $(Self::$Refusal => include_str!(concat!("../../../docs/runbooks/", codes!(@first $($renamed)? $name), ".md")),)* }
+            }
+
+            /// Whether waiting can resolve it.
+            pub fn persistence(self) -> Persistence {
+                match self { $(Self::$Refusal => Persistence::$persistence,)* }
             }
 
             /// Whether an operator can accept it by name, for one node.

@@ -1,6 +1,6 @@
-//! Every refusal, in one table: its name, whether an operator can accept it, its data and its message. Each has a page, `docs/runbooks/NAME.md`.
+//! Every refusal, in one table: its name, whether an operator can accept it, whether waiting helps, its data and its message. Each has a page, `docs/runbooks/NAME.md`.
 //!
-//! An entry: `Type = "name" { data } => message;`. With `, accepted` after the name, an operator can accept it by name, for its `node`.
+//! An entry: `Type = "name"; Persistence { data } => message;`. With `, accepted` after the name, an operator can accept it by name, for its `node`.
 //! A released name never changes in JSON. To rename a refusal for people, write `"name" as "new-name"`, and leave a link at its earlier page.
 //! [`crate::refusal`] generates the refusals, and [`crate::refusal_code`] their names. The table continues in `refusal_table/maintenance.rs`.
 
@@ -10,13 +10,13 @@ mod maintenance;
 macro_rules! refusal_table {
     ($generate:ident) => { maintenance_refusals! { $generate
     /// A fact that decides whether the change is safe is unknown.
-    Missing = "missing" {
+    Missing = "missing"; Transient {
         /// What was not observed, and why.
         missing: Missing,
     } => "{missing}";
 
     /// The change would leave too few healthy voters.
-    WouldLoseQuorum = "would-lose-quorum" {
+    WouldLoseQuorum = "would-lose-quorum"; Transient {
         /// The change.
         change: String,
         /// Number of voters after it.
@@ -28,7 +28,7 @@ macro_rules! refusal_table {
     } => "`{change}` would leave {healthy} of {voters} voters healthy, but a quorum needs {needed}";
 
     /// etcd has a learner, which must be promoted or removed first.
-    LearnerPresent = "learner-present" {
+    LearnerPresent = "learner-present"; Settles {
         /// The learner's ID.
         member: MemberId,
         /// The learner's peer URLs.
@@ -41,7 +41,7 @@ macro_rules! refusal_table {
         list(peer_urls), command.as_deref().unwrap_or(REPAIR);
 
     /// A member was added to etcd and never started.
-    MemberUnstarted = "member-unstarted" {
+    MemberUnstarted = "member-unstarted"; Settles {
         /// The member's ID.
         member: MemberId,
         /// The member's peer URLs.
@@ -54,7 +54,7 @@ macro_rules! refusal_table {
         list(peer_urls), command.as_deref().unwrap_or(REPAIR);
 
     /// etcd raises an alarm.
-    AlarmRaised = "alarm-raised" {
+    AlarmRaised = "alarm-raised"; Settles {
         /// `NOSPACE` or `CORRUPT`.
         alarm: String,
         /// The member that the alarm is for. 0: etcd does not report which.
@@ -65,7 +65,7 @@ macro_rules! refusal_table {
     } => "etcd raises {alarm} {}", whose_alarm(*member, *has_left);
 
     /// A host that is to bootstrap a cluster already has data of one.
-    HostNotEmpty = "not-blank" as "host-not-empty" {
+    HostNotEmpty = "not-blank" as "host-not-empty"; Settles {
         /// The host.
         node: NodeName,
         /// The data on it.
@@ -73,7 +73,7 @@ macro_rules! refusal_table {
     } => "{node} is to bootstrap the cluster, but has {found}";
 
     /// The bootstrap failed, was repeated once, and failed again.
-    BootstrapFailed = "founding-failed" as "bootstrap-failed" {
+    BootstrapFailed = "founding-failed" as "bootstrap-failed"; Settles {
         /// The initial control-plane nodes.
         nodes: BTreeSet<NodeName>,
         /// Those that have no data of the bootstrap.
@@ -83,7 +83,7 @@ macro_rules! refusal_table {
         list(nodes), lost.len(), nodes.len(), list(lost);
 
     /// The host belongs to another cluster.
-    ForeignHost = "foreign-host" {
+    ForeignHost = "foreign-host"; Permanent {
         /// The host.
         node: NodeName,
         /// Cluster and node name in its ownership marker.
@@ -93,7 +93,7 @@ macro_rules! refusal_table {
     } => "{node} belongs to {mark}, expected {expected}";
 
     /// The host has another certificate authority than the control-plane nodes.
-    ForeignAuthority = "foreign-authority" {
+    ForeignAuthority = "foreign-authority"; Settles {
         /// The host.
         node: NodeName,
         /// The node that it was compared with.
@@ -101,7 +101,7 @@ macro_rules! refusal_table {
     } => "{node} has another certificate authority than {other}";
 
     /// The host does not meet the requirements of a node.
-    UnfitHost = "unfit-host", accepted {
+    UnfitHost = "unfit-host", accepted; Settles {
         /// The host.
         node: NodeName,
         /// What is expected: `at least 2 processors`.
@@ -111,7 +111,7 @@ macro_rules! refusal_table {
     } => "{node}: expected {expected}, found {seen}";
 
     /// The host's clock differs from the clocks of the other hosts.
-    ClockDiffers = "clock-differs", accepted {
+    ClockDiffers = "clock-differs", accepted; Settles {
         /// The host.
         node: NodeName,
         /// Difference from the median of all clocks, in milliseconds.
@@ -122,7 +122,7 @@ macro_rules! refusal_table {
         "the clock of {node} differs from the other hosts by {by_ms} ms, {allowed_ms} ms are allowed";
 
     /// The block device for etcd cannot be used.
-    EtcdVolume = "etcd-volume", accepted {
+    EtcdVolume = "etcd-volume", accepted; Settles {
         /// The host.
         node: NodeName,
         /// The device.
@@ -132,7 +132,7 @@ macro_rules! refusal_table {
     } => "{device} on {node}: expected an empty disk or this host's own etcd disk, found {seen}";
 
     /// Another process already listens on a port that the cluster needs.
-    PortInUse = "port-in-use" {
+    PortInUse = "port-in-use"; Settles {
         /// The host.
         node: NodeName,
         /// TCP port.
@@ -142,7 +142,7 @@ macro_rules! refusal_table {
     } => "port {port} on {node} is in use by {process}";
 
     /// The endpoint's name does not resolve.
-    EndpointUnresolved = "endpoint-unresolved" {
+    EndpointUnresolved = "endpoint-unresolved"; Settles {
         /// The host on which it does not resolve.
         node: NodeName,
         /// The name.
@@ -150,7 +150,7 @@ macro_rules! refusal_table {
     } => "`{name}` does not resolve on {node}";
 
     /// The endpoint's name resolves, but nothing responds there, although API servers are ready.
-    EndpointSilent = "endpoint-silent" {
+    EndpointSilent = "endpoint-silent"; Transient {
         /// The hosts that get no response.
         nodes: BTreeSet<NodeName>,
         /// The endpoint.
@@ -164,7 +164,7 @@ macro_rules! refusal_table {
         list(resolves), list(nodes), joined(backends.iter().map(|(node, address)| format!("{node} ({address})")));
 
     /// The endpoint is a name with an address record for every control-plane node, and one of the records must not exist now.
-    EndpointRecords = "endpoint-records" {
+    EndpointRecords = "endpoint-records"; Transient {
         /// The name.
         name: String,
         /// The hosts that see the wrong records.
@@ -176,7 +176,7 @@ macro_rules! refusal_table {
     } => "`{name}` resolves to {} on {}: {why}", list(records), list(nodes);
 
     /// On some hosts the endpoint's name resolves to a control-plane node instead of the load balancer.
-    EndpointBypassed = "endpoint-bypassed" {
+    EndpointBypassed = "endpoint-bypassed"; Transient {
         /// The name.
         name: String,
         /// What the endpoint's name has to point to, according to the cluster file.
@@ -188,7 +188,7 @@ macro_rules! refusal_table {
         lines(nodes.iter().map(|(node, bypass)| format!("on {node}: to {bypass}")));
 
     /// On some hosts the endpoint's name resolves to an address that the cluster file does not have.
-    EndpointUndeclared = "endpoint-undeclared", accepted {
+    EndpointUndeclared = "endpoint-undeclared", accepted; Transient {
         /// The existing control-plane node.
         node: NodeName,
         /// The name.
@@ -202,7 +202,7 @@ macro_rules! refusal_table {
         lines(nodes.iter().map(|(node, to)| format!("on {node}: to {to}")));
 
     /// The load balancer does not forward a control-plane node's connections back to the same node.
-    EndpointHairpin = "endpoint-hairpin" {
+    EndpointHairpin = "endpoint-hairpin"; Transient {
         /// The control-plane node.
         node: NodeName,
         /// The endpoint.
@@ -214,7 +214,7 @@ macro_rules! refusal_table {
         list(answered);
 
     /// The host was an etcd member, and its etcd data is gone.
-    DataLost = "data-lost" {
+    DataLost = "data-lost"; Settles {
         /// The host.
         node: NodeName,
         /// The ID that its member had.
@@ -222,7 +222,7 @@ macro_rules! refusal_table {
     } => "{node} was member {member} and its etcd data is gone: it must not start an empty etcd";
 
     /// The machine was stopped or frozen manually.
-    MachineHeld = "machine-held" {
+    MachineHeld = "machine-held"; Settles {
         /// The host.
         node: NodeName,
         /// Its state.
@@ -230,7 +230,7 @@ macro_rules! refusal_table {
     } => "{node} is {state}: `quorate local thaw {node}` resumes it";
 
     /// The bundle has another Kubernetes version than the cluster file.
-    BundleVersion = "bundle-version" {
+    BundleVersion = "bundle-version"; Permanent {
         /// The version in the bundle.
         bundle: String,
         /// The version in the cluster file.
@@ -238,7 +238,7 @@ macro_rules! refusal_table {
     } => "the bundle contains Kubernetes {bundle}, the cluster file wants {wanted}";
 
     /// A setting of the running cluster differs from the cluster file, and no command can change it yet.
-    Unchangeable = "unchangeable" {
+    Unchangeable = "unchangeable"; Settles {
         /// The setting, such as `controlPlaneEndpoint`.
         what: String,
         /// Its value in the cluster.
@@ -251,7 +251,7 @@ macro_rules! refusal_table {
         if what == "kubernetesVersion" && Version::parse(wanted) > Version::parse(is) { ": only `quorate upgrade` changes it" } else { "" };
 
     /// None of the control-plane nodes in the cluster file is a member of the cluster, which has other members.
-    WrongClusterFile = "unnamed" as "wrong-cluster-file" {
+    WrongClusterFile = "unnamed" as "wrong-cluster-file"; Settles {
         /// Names of the hosts or members that were found.
         names: BTreeSet<String>,
     } =>
@@ -259,7 +259,7 @@ macro_rules! refusal_table {
         list(names);
 
     /// The request has an old fencing token: another operator took over the lock.
-    LockLost = "fenced" as "lock-lost" {
+    LockLost = "fenced" as "lock-lost"; Permanent {
         /// The token of this request.
         token: Fence,
         /// The highest token that this host has received.
@@ -269,7 +269,7 @@ macro_rules! refusal_table {
     } => "{holder} took over the lock: its token is {highest}, this operation has {token}";
 
     /// Another operation is running.
-    OperationInProgress = "operation-in-force" as "operation-in-progress" {
+    OperationInProgress = "operation-in-force" as "operation-in-progress"; Permanent {
         /// The operator who runs it.
         holder: String,
         /// Its command.
@@ -279,14 +279,14 @@ macro_rules! refusal_table {
     } => "`{goal}` by {holder} is not finished on {}", list(hosts);
 
     /// The plan changed after it was approved.
-    PlanChanged = "plan-departed" as "plan-changed" {
+    PlanChanged = "plan-departed" as "plan-changed"; Settles {
         /// The first difference from the approved plan.
         #[serde(rename = "departure")]
         plan_change: Box<PlanChange>,
     } => "the plan is not the one that was approved: {plan_change}";
 
     /// The plan breaks a rule that holds for every plan. This is always a bug in Quorate, never a mistake of the operator.
-    UnsoundPlan = "unsound-plan" {
+    UnsoundPlan = "unsound-plan"; Settles {
         /// What is wrong with the plan, one sentence each.
         findings: Vec<String>,
     } =>
@@ -294,13 +294,13 @@ macro_rules! refusal_table {
         findings.join("; ");
 
     /// The action changes etcd's membership or interrupts a voter, and the request has no matching change.
-    Unpermitted = "unpermitted" {
+    Unpermitted = "unpermitted"; Settles {
         /// The action.
         action: String,
     } => "`{action}` can affect etcd's quorum, but the request has no permit for it: this is a bug in the program that sent it";
 
     /// It is not certain that the member is dead: the observations contradict each other, or have not lasted long enough.
-    NotProvenDead = "not-proven-dead", accepted {
+    NotProvenDead = "not-proven-dead", accepted; Settles {
         /// The member's host.
         node: NodeName,
         /// The member's ID.
@@ -310,7 +310,7 @@ macro_rules! refusal_table {
     } => "it is not certain that {node} (member {member}) is dead: {accounts}";
 
     /// The member may still run although its host does not respond, and without it too few healthy voters would be left to overrule it.
-    MayStillRun = "may-still-run" {
+    MayStillRun = "may-still-run"; Settles {
         /// The member's ID.
         member: MemberId,
         /// What was observed of it.
@@ -325,7 +325,7 @@ macro_rules! refusal_table {
         "member {member} may still run ({seen}), and without it {healthy} of {voters} voters are healthy, {needed} needed";
 
     /// A remaining member is behind the others.
-    RaftLags = "raft-lags", accepted {
+    RaftLags = "raft-lags", accepted; Settles {
         /// The member's host.
         node: NodeName,
         /// Number of log entries that the member has not applied yet.
@@ -336,7 +336,7 @@ macro_rules! refusal_table {
         "etcd on {node}, which remains a member, is {behind} log entries behind, {allowed} are allowed";
 
     /// The database of a remaining member is close to its quota. At the quota etcd rejects all writes.
-    NearQuota = "near-quota", accepted {
+    NearQuota = "near-quota", accepted; Settles {
         /// The member's host.
         node: NodeName,
         /// Size of the database in bytes.
@@ -350,7 +350,7 @@ macro_rules! refusal_table {
         bytes >> 20, quota >> 20;
 
     /// The disk of a remaining member is nearly full, or that of the node that becomes the second voter.
-    DiskFull = "disk-full", accepted {
+    DiskFull = "disk-full", accepted; Settles {
         /// The member's host.
         node: NodeName,
         /// Free space in bytes.
@@ -362,7 +362,7 @@ macro_rules! refusal_table {
         free >> 20, needed >> 20;
 
     /// The disk of a remaining member is too slow for etcd.
-    DiskSlow = "disk-slow", accepted {
+    DiskSlow = "disk-slow", accepted; Settles {
         /// The member's host.
         node: NodeName,
         /// 99 of 100 syncs took at most this long, in milliseconds. The value is the upper bound of a bucket in etcd's histogram.
@@ -373,7 +373,7 @@ macro_rules! refusal_table {
         "the disk of {node}, which remains a member, is too slow: more than 1 % of the syncs of etcd's log took longer than {allowed_ms} ms";
 
     /// A remaining member runs a version with a known bug that affects this change.
-    KnownBadVersion = "known-bad-version", accepted {
+    KnownBadVersion = "known-bad-version", accepted; Permanent {
         /// The member's host.
         node: NodeName,
         /// `etcd` or `kubeadm`.
@@ -385,7 +385,7 @@ macro_rules! refusal_table {
     } => "{component} {version} on {node}: {why}";
 
     /// The cluster would end with an even number of voters. It would tolerate no more failures than with one voter less.
-    EvenVoters = "even-voters" {
+    EvenVoters = "even-voters"; Settles {
         /// Number of voters that it would end with.
         voters: usize,
         /// How to get an odd number instead.
@@ -395,7 +395,7 @@ macro_rules! refusal_table {
         voters.saturating_sub(1);
 
     /// The change would leave two voters, and the host that has to join or leave next is not ready.
-    NoSuccessor = "no-successor" {
+    NoSuccessor = "no-successor"; Settles {
         /// The change.
         change: String,
         /// What is missing, as a sentence.
@@ -404,7 +404,7 @@ macro_rules! refusal_table {
         "{change} leaves two voters, which tolerate no failure, and the next step is not ready: {lacks}";
 
     /// The cluster file still names the node that is to be removed.
-    StillWanted = "still-wanted" {
+    StillWanted = "still-wanted"; Settles {
         /// The node.
         node: NodeName,
         /// The edit that removes the node from the file.
@@ -412,7 +412,7 @@ macro_rules! refusal_table {
     } => "the cluster file still names {node}: {edit}";
 
     /// The cluster file does not name the node that is to join.
-    NotWanted = "not-wanted" {
+    NotWanted = "not-wanted"; Settles {
         /// The node.
         node: NodeName,
         /// The edit that adds the node to the file.
@@ -420,7 +420,7 @@ macro_rules! refusal_table {
     } => "the cluster file does not let {node} join: {edit}";
 
     /// A joining node would run with other settings than the control-plane nodes.
-    JoiningNodeDiffers = "joiner-differs" as "joining-node-differs", accepted {
+    JoiningNodeDiffers = "joiner-differs" as "joining-node-differs", accepted; Permanent {
         /// The host.
         node: NodeName,
         /// All differences.
@@ -428,7 +428,7 @@ macro_rules! refusal_table {
     } => "{node} would run with other settings than the control-plane nodes:{}", lines(differences);
 
     /// The host is to be reset, but is still an etcd member.
-    StillMember = "still-member" {
+    StillMember = "still-member"; Settles {
         /// The host.
         node: NodeName,
         /// The ID of its member.
@@ -436,7 +436,7 @@ macro_rules! refusal_table {
     } => "{node} is to be reset, but is still etcd member {member}";
 
     /// After the removal of its member, the host could not be reset.
-    ResetBlocked = "reset-blocked" {
+    ResetBlocked = "reset-blocked"; Settles {
         /// The host.
         node: NodeName,
         /// Mounts that cannot be unmounted, with the programs that use them.
@@ -446,7 +446,7 @@ macro_rules! refusal_table {
         lines(mounts.iter().map(|(place, users)| format!("{place}, in use by {}", list(users))));
 
     /// A conversion does not support something in the cluster, or would break it.
-    NotConvertible = "not-convertible" {
+    NotConvertible = "not-convertible"; Settles {
         /// The field, file or object.
         what: String,
         /// Its value or state.
@@ -459,7 +459,7 @@ macro_rules! refusal_table {
     } => "{what}: {seen}; {way}";
 
     /// Clients still use the old address of the control-plane node, although they could use the endpoint.
-    OldAddressInUse = "old-address-in-use", accepted {
+    OldAddressInUse = "old-address-in-use", accepted; Settles {
         /// The host that observed them.
         node: NodeName,
         /// The clients.
@@ -471,7 +471,7 @@ macro_rules! refusal_table {
     } => "seen on {node}: {}", clients(connected_clients, name.as_deref());
 
     /// Objects in the cluster still contain the old address, which stops responding as soon as the first control-plane node is lost.
-    OldAddressStored = "old-address-stored", accepted {
+    OldAddressStored = "old-address-stored", accepted; Settles {
         /// The first control-plane node.
         node: NodeName,
         /// The places that contain the address. No other content of the objects is included.
@@ -479,7 +479,7 @@ macro_rules! refusal_table {
     } => "objects in the cluster still contain the old address:{}", lines(stored);
 
     /// The cluster has something that Quorate was not tested with, so it is unknown whether it will keep working.
-    Unproven = "unproven", accepted {
+    Unproven = "unproven", accepted; Settles {
         /// The existing control-plane node.
         node: NodeName,
         /// What was not tested.
@@ -487,7 +487,7 @@ macro_rules! refusal_table {
     } => "this was not tested, so it may stop working:{}", lines(unknowns);
 
     /// A joining node needs images that it cannot pull, and that cannot be copied from another node.
-    ImageUnavailable = "image-unavailable", accepted {
+    ImageUnavailable = "image-unavailable", accepted; Settles {
         /// The joining node.
         node: NodeName,
         /// The images, each with the reason why the pull would fail.
@@ -497,7 +497,7 @@ macro_rules! refusal_table {
     } => "{}", unavailable(node, images, source.as_ref());
 
     /// A worker does not respond, so it cannot be switched to the endpoint now.
-    WorkerUnreachable = "worker-away" as "worker-unreachable", accepted {
+    WorkerUnreachable = "worker-away" as "worker-unreachable", accepted; Settles {
         /// The worker.
         node: NodeName,
         /// What was observed of it.
@@ -506,14 +506,14 @@ macro_rules! refusal_table {
         "{node} cannot be switched to the endpoint: {seen}; if you accept this, it is skipped, and a later `quorate convert` switches it";
 
     /// More than one control-plane node votes, so the conversion cannot be rolled back. `remove` can remove nodes one by one.
-    CannotRollBack = "past-return" as "cannot-roll-back" {
+    CannotRollBack = "past-return" as "cannot-roll-back"; Settles {
         /// Number of voters.
         voters: usize,
     } =>
         "{voters} control-plane nodes vote: a conversion can only be rolled back while a single one does";
 
     /// A target of the cloud load balancer does not become healthy.
-    TargetUnhealthy = "target-unhealthy" {
+    TargetUnhealthy = "target-unhealthy"; Settles {
         /// The control-plane node.
         node: NodeName,
         /// The ID of its instance.
@@ -526,7 +526,7 @@ macro_rules! refusal_table {
         "the load balancer does not report {node} ({instance}) as healthy: {seen} after {waited_s} s, although its own /readyz was ok when it was registered";
 
     /// Without this target the cloud load balancer would have no healthy target.
-    LastTarget = "last-target" {
+    LastTarget = "last-target"; Settles {
         /// The control-plane node.
         node: NodeName,
         /// The other targets, with their states.

@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{HostFacts, Readyz};
 use crate::{
-    Goal, Intent, Spec,
+    Intent, Spec,
     adopted::Adopted,
-    inheritance, secrets,
+    inheritance,
+    intent::Observing,
+    secrets,
     seen::{Missing, Seen},
 };
 
@@ -28,31 +30,14 @@ pub struct ConversionLook {
 impl Intent {
     /// What to observe for a conversion, if this is one: clients that are still connected to a control-plane node's own address.
     pub fn conversion_look(&self) -> Option<ConversionLook> {
-        let watched = || {
-            let control_plane_nodes = self.spec.control_plane.values();
-            control_plane_nodes.map(Spec::apiserver).collect()
-        };
-        match self.goal {
-            Goal::Convert { .. } | Goal::Unconvert | Goal::RetireOldAddress { .. } => {
-                Some(ConversionLook { watched: watched() })
-            }
-            Goal::KeepOldAddress
-            | Goal::RenewCertificates { .. }
-            | Goal::Reboot { .. }
-            | Goal::Defragment { .. }
-            | Goal::Drill
-            | Goal::PlanUpgrade
-            | Goal::UpgradeEtcd { .. }
-            | Goal::Tune { .. }
-            | Goal::Maintain { .. }
-            | Goal::Upgrade { .. }
-            | Goal::ScheduleBackups { .. }
-            | Goal::Restore { .. }
-            | Goal::Converge
-            | Goal::Replace { .. }
-            | Goal::Remove { .. }
-            | Goal::Repair => None,
-        }
+        (self.goal.profile().observing == Observing::OldAddress).then(|| ConversionLook {
+            watched: self
+                .spec
+                .control_plane
+                .values()
+                .map(Spec::apiserver)
+                .collect(),
+        })
     }
 }
 

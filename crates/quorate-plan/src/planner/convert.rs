@@ -123,24 +123,7 @@ impl<'a> Foreign<'a> {
             // A rollback needs the backup of every host, so it does not start if one of them does not respond.
             away: match intent.goal {
                 Goal::Unconvert => BTreeSet::new(),
-                Goal::Convert { .. }
-                | Goal::Converge
-                | Goal::Replace { .. }
-                | Goal::Remove { .. }
-                | Goal::RetireOldAddress { .. }
-                | Goal::KeepOldAddress
-                | Goal::RenewCertificates { .. }
-                | Goal::Reboot { .. }
-                | Goal::Defragment { .. }
-                | Goal::Drill
-                | Goal::PlanUpgrade
-                | Goal::UpgradeEtcd { .. }
-                | Goal::Tune { .. }
-                | Goal::Maintain { .. }
-                | Goal::Upgrade { .. }
-                | Goal::ScheduleBackups { .. }
-                | Goal::Restore { .. }
-                | Goal::Repair => workers_away(intent, seen).into_keys().collect(),
+                _ => workers_away(intent, seen).into_keys().collect(),
             },
         })
     }

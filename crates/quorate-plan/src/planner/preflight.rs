@@ -301,22 +301,7 @@ fn made_here(intent: &Intent, seen: &Observation) -> bool {
     match &intent.goal {
         Goal::Convert { .. } | Goal::Unconvert => false,
         Goal::Restore { backup, .. } => backup.kubeadm.adopted.is_none(),
-        Goal::Converge
-        | Goal::Replace { .. }
-        | Goal::Remove { .. }
-        | Goal::RetireOldAddress { .. }
-        | Goal::KeepOldAddress
-        | Goal::RenewCertificates { .. }
-        | Goal::Reboot { .. }
-        | Goal::Defragment { .. }
-        | Goal::Drill
-        | Goal::PlanUpgrade
-        | Goal::UpgradeEtcd { .. }
-        | Goal::Tune { .. }
-        | Goal::Maintain { .. }
-        | Goal::Upgrade { .. }
-        | Goal::ScheduleBackups { .. }
-        | Goal::Repair => matches!(situation::adopted(&intent.spec, seen), Ok(None)),
+        _ => matches!(situation::adopted(&intent.spec, seen), Ok(None)),
     }
 }
 

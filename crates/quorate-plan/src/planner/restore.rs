@@ -33,11 +33,7 @@ use crate::{
 
 /// Refuses every other goal while a restore keeps a control-plane node stopped.
 pub(super) fn in_the_way(intent: &Intent, seen: &Observation) -> Option<Refusal> {
-    // The restored members cannot start with expired certificates.
-    if matches!(
-        intent.goal,
-        Goal::Restore { .. } | Goal::RenewCertificates { .. }
-    ) {
+    if intent.goal.profile().runs_during_restore {
         return None;
     }
     let nodes: BTreeSet<NodeName> = seen

@@ -32,16 +32,15 @@ const CERTIFICATE_DAYS_MIN: i64 = 7;
 
 const CA_KEYS: [&str; 3] = [KUBERNETES.key, ETCD.key, FRONT_PROXY.key];
 
-/// `apply` would give nodes the components of its file in any order, or take them back to the old version.
+/// Refuses a goal that conflicts with an unfinished upgrade.
 pub(super) fn in_the_way(intent: &Intent, seen: &Observation) -> Option<Refusal> {
     let version = seen.upgrading_to(&intent.spec)?;
     let conflicts = match intent.goal {
-        Goal::Converge | Goal::Convert { .. } | Goal::Unconvert | Goal::UpgradeEtcd { .. } => true,
         // A later patch release may fix what the first node has shown.
         Goal::Upgrade { .. } => !Version::parse(version)
             .zip(Version::parse(&intent.spec.kubernetes))
             .is_some_and(|(begun, new)| new >= begun && new.minor() == begun.minor()),
-        _ => false,
+        _ => !intent.goal.profile().runs_during_upgrade,
     };
     conflicts.then(|| Refusal::UpgradeUnfinished {
         version: version.to_owned(),

@@ -5,7 +5,7 @@ macro_rules! maintenance_refusals {
     $($earlier)*
 
     /// A host has to issue a certificate, but does not have the key of its CA.
-    ExternalCa = "external-ca" {
+    ExternalCa = "external-ca"; Permanent {
         /// The host.
         node: NodeName,
         /// The missing keys, below `/etc/kubernetes`.
@@ -13,7 +13,7 @@ macro_rules! maintenance_refusals {
     } => "{node} cannot issue certificates without {}: `quorate certs csr --out DIR` writes requests for your CA", list(keys);
 
     /// A certificate from an external CA is missing, or cannot replace the current one.
-    CertificateRejected = "certificate-rejected" {
+    CertificateRejected = "certificate-rejected"; Settles {
         /// The host.
         node: NodeName,
         /// The file to renew, below `/etc/kubernetes`.
@@ -23,7 +23,7 @@ macro_rules! maintenance_refusals {
     } => "cannot renew {file} on {node}: {problem}";
 
     /// The backup is of another cluster, or of another version.
-    BackupMismatch = "backup-mismatch" {
+    BackupMismatch = "backup-mismatch"; Permanent {
         /// What differs.
         what: String,
         /// Its value in the backup.
@@ -33,7 +33,7 @@ macro_rules! maintenance_refusals {
     } => "the backup does not fit this cluster ({what}): it has {backup}, the cluster has {cluster}";
 
     /// An API server could not read all objects after a restore.
-    EncryptionDiffers = "encryption-differs" {
+    EncryptionDiffers = "encryption-differs"; Permanent {
         /// Its host.
         node: NodeName,
         /// Another host, or the backup.
@@ -43,31 +43,31 @@ macro_rules! maintenance_refusals {
     } => "the API server of {node} could not read what {writer} stores: {what}";
 
     /// A control-plane node from before the restore may still run.
-    NotProvenOff = "not-proven-off", accepted {
+    NotProvenOff = "not-proven-off", accepted; Settles {
         /// The node.
         node: NodeName,
     } => "{node} was a control-plane node and may still serve the old data: switch its machine off";
 
     /// A restore was interrupted after it had stopped the control plane.
-    RestoreUnfinished = "restore-unfinished" {
+    RestoreUnfinished = "restore-unfinished"; Permanent {
         /// The stopped nodes.
         nodes: BTreeSet<NodeName>,
     } => "an unfinished restore has stopped {}: run `quorate restore` or `quorate recover` again", list(nodes);
 
     /// A host lost the restored data before the restore was finished.
-    RestoreDataLost = "restore-data-lost" {
+    RestoreDataLost = "restore-data-lost"; Permanent {
         /// The host.
         node: NodeName,
     } => "{node} has lost the restored data: `quorate restore BACKUP --again` starts over on all nodes";
 
     /// A worker that is to be removed cannot be reset.
-    WorkerMayRun = "worker-may-run", accepted {
+    WorkerMayRun = "worker-may-run", accepted; Settles {
         /// The worker.
         node: NodeName,
     } => "{node} cannot be reached from this machine, and its pods may still run: switch it off";
 
     /// A node that is to restart lacks something that it needs for that.
-    WouldNotStart = "would-not-start", accepted {
+    WouldNotStart = "would-not-start", accepted; Settles {
         /// The node.
         node: NodeName,
         /// What it lacks.
@@ -75,7 +75,7 @@ macro_rules! maintenance_refusals {
     } => "{node} would not start again: {}; `quorate status` names the remedy", list(faults);
 
     /// An admission webhook may reject the pods that replace those of a drained node.
-    WebhookUnreachable = "webhook-unreachable", accepted {
+    WebhookUnreachable = "webhook-unreachable", accepted; Settles {
         /// The node that is to be drained.
         node: NodeName,
         /// The webhook's name.
@@ -85,7 +85,7 @@ macro_rules! maintenance_refusals {
     } => "the pods of {node} may not start elsewhere, because the admission webhook {webhook} cannot be called: {why}";
 
     /// A node cannot be upgraded as it is.
-    UpgradeBlocked = "upgrade-blocked" {
+    UpgradeBlocked = "upgrade-blocked"; Transient {
         /// The node.
         node: NodeName,
         /// Why not.
@@ -93,7 +93,7 @@ macro_rules! maintenance_refusals {
     } => "{node} cannot be upgraded: {reason}";
 
     /// Something may stop working after an upgrade.
-    UpgradeRisk = "upgrade-risk", accepted {
+    UpgradeRisk = "upgrade-risk", accepted; Settles {
         /// The node that found it.
         node: NodeName,
         /// What may stop working.
@@ -101,13 +101,13 @@ macro_rules! maintenance_refusals {
     } => "the upgrade of {node} is at risk: {risk}";
 
     /// Nodes run two versions, because an upgrade was paused or interrupted.
-    UpgradeUnfinished = "upgrade-unfinished" {
+    UpgradeUnfinished = "upgrade-unfinished"; Settles {
         /// Its target.
         version: String,
     } => "the upgrade to {version} is unfinished: run `quorate upgrade` with that version in the cluster file";
 
     /// The pod network is not known to support a version of Kubernetes.
-    PodNetworkUntested = "pod-network-untested", accepted {
+    PodNetworkUntested = "pod-network-untested", accepted; Settles {
         /// The first control-plane node.
         node: NodeName,
         /// The images of the pod network.
@@ -117,13 +117,13 @@ macro_rules! maintenance_refusals {
     } => "the pod network on {node} ({network}) is not known to support Kubernetes {version}: upgrade it first";
 
     /// The hosts are empty, and the cluster file has a setting that is only for existing clusters.
-    NotCreatable = "not-creatable" {
+    NotCreatable = "not-creatable"; Settles {
         /// What a new cluster needs.
         reason: String,
     } => "the hosts have no cluster, and a new one needs {reason}";
 
     /// A step needs containerd, and the node has another container runtime.
-    OtherRuntime = "other-runtime" {
+    OtherRuntime = "other-runtime"; Settles {
         /// The node.
         node: NodeName,
         /// The socket of its runtime.

@@ -423,8 +423,16 @@ impl<'a> Way<'a> {
         // Changes that need no step may still be in progress in this world.
         let over = |step: &Step| waits(step) || matches!(step.status(&seen), Status::Reached(_));
         let permitted = |change: &Change| permit(&seen, change, &self.intent.accepted).map(drop);
-        let next = choose(&planning, Some(self.approved), over, permitted)
-            .map_err(|hold| format!("nothing comes next: {hold:?}"))?;
+        let sound = || quorate_plan::lint::sound(&planning.plan, &seen);
+        let next = choose(
+            &planning,
+            Some(self.approved),
+            &self.intent.goal,
+            over,
+            permitted,
+            sound,
+        )
+        .map_err(|hold| format!("nothing comes next: {hold:?}"))?;
         if !next.is_some_and(|stage| stage.steps.contains(step)) {
             return Err(format!(
                 "it is not what comes next, which is\n{}",

@@ -125,22 +125,10 @@ pub(super) fn say_where_the_backup_goes(cluster: &ClusterFile, console: &mut Con
 
 /// Prints the point of no return, before a conversion that passes it.
 pub(super) fn say_where_the_way_back_ends(goal: &Goal, console: &mut Console) {
-    match goal {
-        Goal::Convert { pause_after: None } => console.say(
+    if let Goal::Convert { pause_after: None } = goal {
+        console.say(
             "Point of no return: the promotion of the second control-plane node. Until then `quorate convert --undo` rolls everything back; after that the conversion cannot be rolled back.",
-        ),
-        Goal::Convert {
-            pause_after: Some(_),
-        }
-        | Goal::Unconvert
-        | Goal::RetireOldAddress { .. }
-        | Goal::KeepOldAddress
-        | Goal::RenewCertificates { .. }
-        | Goal::Reboot { .. } | Goal::Defragment { .. } | Goal::Drill | Goal::PlanUpgrade | Goal::UpgradeEtcd { .. } | Goal::Tune { .. } | Goal::Maintain { .. } | Goal::Upgrade { .. } | Goal::ScheduleBackups { .. } | Goal::Restore { .. }
-        | Goal::Converge
-        | Goal::Replace { .. }
-        | Goal::Remove { .. }
-        | Goal::Repair => {}
+        );
     }
 }
 

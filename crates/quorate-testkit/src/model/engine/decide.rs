@@ -6,7 +6,7 @@ use quorate_plan::{
     Change, Ensure, Fence, Intent, Observation, Place, Plan, Planning, Refusal, Request, Sealed,
     Status, Step,
     guard::permit,
-    lint::{Finding, lint},
+    lint::{Finding, lint, verdict},
     next::{Hold, choose},
     plan,
     refusal::RefusalCode,
@@ -152,7 +152,15 @@ impl Engine {
             let intent = &self.intents[usize::from(intent)];
             let permitted = |change: &Change| (self.decisions.permit)(&seen, change, intent);
             let approved = self.plans.get(approved);
-            match choose(&planned.planning, Some(&approved), reached, permitted) {
+            let sound = || verdict(&planned.findings);
+            match choose(
+                &planned.planning,
+                Some(&approved),
+                &intent.goal,
+                reached,
+                permitted,
+                sound,
+            ) {
                 Ok(None) => Judged::Nothing,
                 Ok(Some(stage)) => Judged::Stage(self.stages.put(Arc::new(stage.clone()))),
                 Err(Hold::More(_)) => Judged::More,
