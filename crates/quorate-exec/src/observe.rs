@@ -169,7 +169,7 @@ pub(crate) async fn considered<H: Hosts, I: Infra>(
         }
         let news = told
             .as_ref()
-            .is_none_or(|(before, at)| *before != for_what || at.elapsed() >= pace::EXCUSE_EVERY);
+            .is_none_or(|(before, at)| *before != for_what || at.elapsed() >= pace::REASON_EVERY);
         if news && began.elapsed() >= pace::NEWS_AFTER {
             tell(&for_what, scaled(at_most));
             told = Some((for_what, Instant::now()));

@@ -66,10 +66,10 @@ pub(crate) const SHOWS_WITHIN: Duration = Duration::from_secs(300);
 pub(crate) const NEWS_AFTER: Duration = Duration::from_secs(3);
 
 /// How often a run repeats the reason why it waits or retries a step.
-pub(crate) const EXCUSE_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const REASON_EVERY: Duration = Duration::from_secs(10);
 
 /// Minimum time between two different reasons.
-pub(crate) const OTHER_EXCUSE_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const OTHER_REASON_AFTER: Duration = Duration::from_secs(1);
 
 /// How often a run acts on the same step before it reports that the end state does not last.
 pub(crate) const TRIES_MAX: u32 = 3;

@@ -210,7 +210,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                             && self.stop.asked() == Stop::No =>
                     {
                         if began.elapsed() >= pace::NEWS_AFTER
-                            && told.is_none_or(|told| told.elapsed() >= pace::EXCUSE_EVERY)
+                            && told.is_none_or(|told| told.elapsed() >= pace::REASON_EVERY)
                         {
                             told = Some(Instant::now());
                             self.tell(Event::Waiting {
@@ -361,7 +361,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
             let what = first(&hold);
             let news = told
                 .as_ref()
-                .is_none_or(|(before, at)| *before != what || at.elapsed() >= pace::EXCUSE_EVERY);
+                .is_none_or(|(before, at)| *before != what || at.elapsed() >= pace::REASON_EVERY);
             // Do not report delays of a few moments.
             if news && since.elapsed() >= pace::NEWS_AFTER {
                 self.tell(Event::Waiting {

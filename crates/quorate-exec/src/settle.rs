@@ -52,14 +52,14 @@ pub async fn settle<H: Hosts, I: Infra>(
 /// The first reason to wait. `None`: more time cannot help.
 fn awaited(intent: &Intent, seen: &Observation, lost: &[&NodeName]) -> Option<String> {
     let assessment = assess(intent, seen);
-    let mut excused = skipped_workers(intent, seen);
-    excused.extend(lost.iter().filter_map(|node| seen.host(node).err()));
+    let mut ignored = skipped_workers(intent, seen);
+    ignored.extend(lost.iter().filter_map(|node| seen.host(node).err()));
     let may_pass =
         |one: &&Problem| !one.code.is_permanent() && !follows_from_loss(one, lost, intent, seen);
     if let Some(problem) = assessment.problems.iter().find(may_pass) {
         return Some(format!("{}: {}", problem.on, problem.what));
     }
-    if let Some(missing) = assessment.unknown.iter().find(|one| !excused.contains(one)) {
+    if let Some(missing) = assessment.unknown.iter().find(|one| !ignored.contains(one)) {
         return Some(missing.to_string());
     }
     let serves = matches!(assessment.health, Health::Healthy | Health::Degraded);

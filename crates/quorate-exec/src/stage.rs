@@ -36,7 +36,7 @@ pub(crate) async fn act<H: Hosts, I: Infra>(
     stage: &Stage,
     observed: &RefCell<TimedObservation>,
 ) -> Result<(), Verdict> {
-    let stage_in_hand = InHand {
+    let running = RunningStage {
         run,
         held,
         stage,
@@ -52,12 +52,7 @@ pub(crate) async fn act<H: Hosts, I: Infra>(
             None => lanes.push((place, vec![step])),
         }
     }
-    let ends = side_by_side(
-        lanes
-            .iter()
-            .map(|(_, steps)| stage_in_hand.act_on_lane(steps)),
-    )
-    .await;
+    let ends = side_by_side(lanes.iter().map(|(_, steps)| running.act_on_lane(steps))).await;
     let refusals = ends.iter().flat_map(|end| match end {
         Err(Verdict::Refused { refusals }) => refusals.as_slice(),
         Ok(()) | Err(_) => &[],
@@ -93,7 +88,7 @@ pub(crate) enum Failure {
 }
 
 /// A stage that is being executed.
-pub(crate) struct InHand<'a, 'r, H, I> {
+pub(crate) struct RunningStage<'a, 'r, H, I> {
     pub(crate) run: &'a Run<'r, H, I>,
     pub(crate) held: &'a HeldLock,
     stage: &'a Stage,
@@ -103,7 +98,7 @@ pub(crate) struct InHand<'a, 'r, H, I> {
     looking: Mutex<()>,
 }
 
-impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
+impl<H: Hosts, I: Infra> RunningStage<'_, '_, H, I> {
     async fn act_on_lane(&self, steps: &[&Step]) -> Result<(), Verdict> {
         for step in steps {
             if self.failed.get() || self.stops() {
@@ -302,7 +297,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             } else {
                 question.await
             };
-            let excuse = match asked {
+            let reason = match asked {
                 Ok(Ok(())) => return Ok(()),
                 Err(_) => {
                     return Err(Failure::Failed(
@@ -349,19 +344,19 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
                 }
             };
             if Instant::now() >= deadline {
-                return Err(Failure::Failed(self.late(step, &excuse)));
+                return Err(Failure::Failed(self.late(step, &reason)));
             }
             let news = told.as_ref().is_none_or(|(before, at)| {
-                let pause = if *before == excuse {
-                    pace::EXCUSE_EVERY
+                let pause = if *before == reason {
+                    pace::REASON_EVERY
                 } else {
-                    pace::OTHER_EXCUSE_AFTER
+                    pace::OTHER_REASON_AFTER
                 };
                 at.elapsed() >= pause
             });
             if news {
-                self.progress(step, &format!("asking again: {excuse}"));
-                told = Some((excuse, Instant::now()));
+                self.progress(step, &format!("asking again: {reason}"));
+                told = Some((reason, Instant::now()));
             }
             self.pause(&mut pause, deadline).await?;
             self.unless_left(self.look_at(step)).await?;
@@ -445,7 +440,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             }
             if Instant::now() >= tells {
                 self.progress(step, &format!("waiting: {seen}"));
-                tells = Instant::now() + pace::EXCUSE_EVERY;
+                tells = Instant::now() + pace::REASON_EVERY;
             }
             self.pause(&mut pause, deadline).await?;
             let due = self.observed.borrow().whole_at.elapsed() >= pace::WHOLE_LOOK_EVERY;

@@ -1,6 +1,6 @@
 //! Registers and deregisters targets of the cloud's load balancer. No host can check the fencing token or run the guard for such a request, so this
 //! machine does both right before it. The guard checks a new observation, the hosts confirm the lock, and the guard checks the latest state of the
-//! targets again. Start at [`InHand::move_target`].
+//! targets again. Start at [`RunningStage::move_target`].
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::{
     observe::TimedObservation,
     pace,
     seam::{Hosts, Infra},
-    stage::{Failure, InHand},
+    stage::{Failure, RunningStage},
 };
 
-impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
+impl<H: Hosts, I: Infra> RunningStage<'_, '_, H, I> {
     /// Sends the request to the cloud once the guard permits it.
     pub(crate) async fn move_target(
         &self,
@@ -39,7 +39,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             {
                 return Err(Failure::Refused(refusal));
             }
-            if told.is_none_or(|told| told.elapsed() >= pace::EXCUSE_EVERY) {
+            if told.is_none_or(|told| told.elapsed() >= pace::REASON_EVERY) {
                 told = Some(Instant::now());
                 self.progress(step, &format!("checking again: {refusal}"));
             }
@@ -92,7 +92,7 @@ impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
             }
             let news = told
                 .as_ref()
-                .is_none_or(|(before, at)| *before != seen || at.elapsed() >= pace::EXCUSE_EVERY);
+                .is_none_or(|(before, at)| *before != seen || at.elapsed() >= pace::REASON_EVERY);
             if news {
                 let line = format!(
                     "{seen}, for {} s of at most {}",

@@ -5,10 +5,10 @@ use quorate_plan::{HostState, Step};
 
 use crate::{
     seam::{Hosts, Infra},
-    stage::InHand,
+    stage::RunningStage,
 };
 
-impl<H: Hosts, I: Infra> InHand<'_, '_, H, I> {
+impl<H: Hosts, I: Infra> RunningStage<'_, '_, H, I> {
     /// Runs beside the request for a step. The step does not depend on it, so failures are only reported.
     pub(crate) async fn hold_writes(&self, step: &Step, what: &HostState) {
         let HostState::LeaderMoved(moved) = what else {

@@ -14,7 +14,7 @@ pub(crate) enum Class {
     /// A DNS record.
     Record,
     /// A load balancer, a firewall or a part of one. Clients may need it to reach the API.
-    Way,
+    Network,
     /// Any other type.
     Other,
 }
@@ -149,7 +149,7 @@ impl Class {
             return Self::Address;
         }
         if has(&WAYS) {
-            return Self::Way;
+            return Self::Network;
         }
         let versionless = kind.trim_end_matches(|c: char| c.is_ascii_digit());
         let versionless = versionless.strip_suffix("_v").unwrap_or(kind);
@@ -197,7 +197,7 @@ mod tests {
                  digitalocean_record openstack_dns_recordset_v2",
             ),
             (
-                Class::Way,
+                Class::Network,
                 "hcloud_load_balancer hcloud_firewall azurerm_lb google_compute_forwarding_rule openstack_lb_loadbalancer_v2 aws_elb \
                  openstack_networking_secgroup_rule_v2",
             ),

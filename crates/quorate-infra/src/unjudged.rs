@@ -122,7 +122,7 @@ pub(crate) fn judge(
         Class::Address => address(resource, machines),
         Class::Record => record(plan, resource, machines),
         Class::Disk => disk(resource),
-        Class::Way => way(resource),
+        Class::Network => way(resource),
         Class::Other => other(resource, machines),
         Class::Machine => None,
     };

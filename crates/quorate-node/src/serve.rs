@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_in_hand_is_finished_when_the_channel_closes() {
+    async fn a_running_action_is_finished_when_the_channel_closes() {
         let machine = testing::machine();
         let mut channel = open(&machine).await;
         channel.ask(&claim(1, "ann")).await;

@@ -13,6 +13,6 @@ pub use local::LocalMachines;
 pub use machines::Machines;
 pub use nlb::Nlb;
 pub use ssh::{
-    Backups, Control, HostKeys, NodeBinaries, NodeBinary, RestoreSource, SshAccess, SshFailure,
-    SshHosts, SshSettings, Way, host_keys,
+    AccessLookup, Backups, Control, HostKeys, NodeBinaries, NodeBinary, RestoreSource, SshAccess,
+    SshFailure, SshHosts, SshSettings, host_keys,
 };

@@ -19,7 +19,7 @@ use quorate_plan::{
 };
 use tokio::sync::OnceCell;
 
-use crate::ssh::{SshAccess, Way};
+use crate::ssh::{AccessLookup, SshAccess};
 
 /// How long a local host may take to boot. On an idle machine it takes one or two seconds.
 const BOOT_MAX: Duration = Duration::from_secs(300);
@@ -102,7 +102,7 @@ impl LocalMachines {
     }
 
     /// How to connect to the hosts. A host's key is created with the host, so the data is looked up when it is first needed.
-    pub fn ways(&self) -> BTreeMap<NodeName, Way> {
+    pub fn lookups(&self) -> BTreeMap<NodeName, AccessLookup> {
         self.wanted
             .keys()
             .map(|node| {
@@ -128,7 +128,7 @@ impl LocalMachines {
                         })
                     }
                 };
-                (node, Way::when_needed(look))
+                (node, AccessLookup::when_needed(look))
             })
             .collect()
     }

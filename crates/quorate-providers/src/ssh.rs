@@ -74,9 +74,9 @@ pub struct SshSettings {
 
 /// How to connect to a host. For hosts whose keys are created with them, this is looked up when it is needed.
 #[derive(Clone)]
-pub struct Way(Arc<dyn Fn() -> Result<SshAccess, String> + Send + Sync>);
+pub struct AccessLookup(Arc<dyn Fn() -> Result<SshAccess, String> + Send + Sync>);
 
-impl Way {
+impl AccessLookup {
     /// Looks the data up for each new connection. The error is a message.
     pub fn when_needed(
         look: impl Fn() -> Result<SshAccess, String> + Send + Sync + 'static,
@@ -95,15 +95,15 @@ impl Way {
     }
 }
 
-impl From<SshAccess> for Way {
+impl From<SshAccess> for AccessLookup {
     fn from(access: SshAccess) -> Self {
         Self(Arc::new(move || Ok(access.clone())))
     }
 }
 
-impl std::fmt::Debug for Way {
+impl std::fmt::Debug for AccessLookup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Way")
+        f.write_str("AccessLookup")
     }
 }
 
@@ -123,7 +123,7 @@ pub struct SshHosts {
 /// request opens a new one.
 #[derive(Debug)]
 struct Host {
-    way: Way,
+    access: AccessLookup,
     looking: Mutex<Option<Channel>>,
     acting: Mutex<Option<Channel>>,
     /// Locked while the binary is uploaded to the host.
@@ -138,14 +138,14 @@ impl SshHosts {
     /// If the folder for control sockets cannot be used.
     pub fn new(
         settings: SshSettings,
-        hosts: BTreeMap<NodeName, impl Into<Way>>,
+        hosts: BTreeMap<NodeName, impl Into<AccessLookup>>,
     ) -> Result<Self, SetupError> {
         settings.control.prepare()?;
         let hosts = hosts
             .into_iter()
             .map(|(node, way)| {
                 let host = Host {
-                    way: way.into(),
+                    access: way.into(),
                     looking: Mutex::default(),
                     acting: Mutex::default(),
                     copying: Arc::default(),
@@ -189,7 +189,7 @@ impl SshHosts {
         host.silence.end();
         host.looking.lock().await.take();
         host.acting.lock().await.take();
-        end_shared(&self.common.control, &host.way).await;
+        end_shared(&self.common.control, &host.access).await;
     }
 
     /// Closes all channels. With `shared`, also closes the shared connections. Otherwise these stay open for a while, so that the next command is
@@ -200,7 +200,7 @@ impl SshHosts {
             host.looking.lock().await.take();
             host.acting.lock().await.take();
             if shared {
-                end_shared(&self.common.control, &host.way).await;
+                end_shared(&self.common.control, &host.access).await;
             }
         }
     }
@@ -213,7 +213,7 @@ impl SshHosts {
 
     /// Opens a channel in a separate task, so that the upload of the binary continues if the caller stops waiting.
     async fn open(&self, host: &Host) -> Result<Channel, SshFailure> {
-        let access = host.way.look()?;
+        let access = host.access.look()?;
         let (common, copying) = (self.common.clone(), host.copying.clone());
         let opening = tokio::spawn(async move { open(&common, &access, &copying).await });
         match opening.await {
@@ -226,7 +226,7 @@ impl SshHosts {
 
     /// Counts a failed observation of a host, see [`silence`].
     fn note_silence(&self, host: &Host, failure: &SshFailure) {
-        let (common, way) = (self.common.clone(), host.way.clone());
+        let (common, way) = (self.common.clone(), host.access.clone());
         host.silence.note(failure, move || {
             let (common, access) = (common.clone(), way.look());
             async move {

@@ -41,7 +41,7 @@ fn power(seen: &Seen<quorate_plan::observation::InfraView>) -> Power {
     }
 }
 
-async fn on_host(control: &Control, way: &quorate_providers::Way, script: &str) -> String {
+async fn on_host(control: &Control, way: &quorate_providers::AccessLookup, script: &str) -> String {
     let access = way.look().expect("the host exists");
     let args = control.shell(&access, script).expect("arguments");
     let output = tokio::process::Command::new(&control.program)
@@ -92,7 +92,7 @@ async fn whole_life(local: &Local, intent: &Intent, dir: &Path) {
         LocalMachines::new(local.clone(), intent, Some(&dir.join("bundle"))).expect("local hosts")
     };
     let made = machines();
-    let ways = made.ways();
+    let ways = made.lookups();
     let made = Machines::Local(Box::new(made));
     let [cp, lb]: [NodeName; 2] = ["cp-1", "lb-1"].map(|name| name.parse().expect("a name"));
     for seen in made.observe().await.values() {

@@ -9,7 +9,7 @@ use quorate_plan::{
     Intent, NodeName,
     spec::{Machine, Provider},
 };
-use quorate_providers::{LocalMachines, Machines, SshAccess, Way};
+use quorate_providers::{AccessLookup, LocalMachines, Machines, SshAccess};
 
 use crate::{cluster::ClusterFile, exit::Exit, failure::Failure};
 
@@ -62,13 +62,13 @@ pub(crate) async fn changes_here(
 pub(crate) fn machines(
     intent: &Intent,
     bundle: Option<&Path>,
-) -> Result<(BTreeMap<NodeName, Way>, Machines), Failure> {
+) -> Result<(BTreeMap<NodeName, AccessLookup>, Machines), Failure> {
     let machines = LocalMachines::new(local()?, intent, bundle)
         .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
     machines
         .expect_system()
         .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-    Ok((machines.ways(), Machines::Local(Box::new(machines))))
+    Ok((machines.lookups(), Machines::Local(Box::new(machines))))
 }
 
 /// Running local hosts with names like `cp-1` that are not in the cluster file. A host that is off was either removed from the cluster, or is a

@@ -18,7 +18,7 @@ use quorate_plan::{
     spec::{Inventory, Machine, Provider},
     wire::BackupOrder,
 };
-use quorate_providers::{Control, Machines, Nlb, SshAccess, SshHosts, SshSettings, Way};
+use quorate_providers::{AccessLookup, Control, Machines, Nlb, SshAccess, SshHosts, SshSettings};
 
 use crate::{
     cluster::{self, ClusterFile},
@@ -189,7 +189,7 @@ impl Reach for Ssh {
     ) -> Result<Environment<SshHosts, Machines>, Failure> {
         cluster.state().make()?;
         let bundle = cluster.bundle_folder();
-        let (ways, infra) = match cluster.spec.provider {
+        let (lookups, infra) = match cluster.spec.provider {
             Provider::Local { .. } => local_hosts::machines(intent, bundle.as_deref())?,
             Provider::Ssh | Provider::Terraform { .. } => {
                 let nlb = Nlb::of(&intent.spec, quorate_aws::Options::of_process())
@@ -199,7 +199,7 @@ impl Reach for Ssh {
                     Some(nlb) => Machines::BehindNlb(Box::new(nlb)),
                     None => Machines::Given,
                 };
-                (given_ways(cluster, intent), infra)
+                (given_lookups(cluster, intent), infra)
             }
         };
         let settings = SshSettings {
@@ -210,7 +210,7 @@ impl Reach for Ssh {
             look: look_for(intent),
             etcd_devices: etcd_devices(intent),
         };
-        let hosts = SshHosts::new(settings, ways)
+        let hosts = SshHosts::new(settings, lookups)
             .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
         Ok(Environment::new(
             hosts.restoring(cluster.restore.clone()),
@@ -219,7 +219,7 @@ impl Reach for Ssh {
     }
 }
 
-fn given_ways(cluster: &ClusterFile, intent: &Intent) -> BTreeMap<NodeName, Way> {
+fn given_lookups(cluster: &ClusterFile, intent: &Intent) -> BTreeMap<NodeName, AccessLookup> {
     let cluster = Arc::new(cluster.clone());
     intent
         .machines()
@@ -228,7 +228,7 @@ fn given_ways(cluster: &ClusterFile, intent: &Intent) -> BTreeMap<NodeName, Way>
             let (name, way) = (node.clone(), OnceLock::new());
             // Querying the `ssh` configuration takes time, and not every command connects to every host.
             let look = move || Ok(way.get_or_init(|| given(&cluster, &name, &machine)).clone());
-            (node.clone(), Way::when_needed(look))
+            (node.clone(), AccessLookup::when_needed(look))
         })
         .collect()
 }

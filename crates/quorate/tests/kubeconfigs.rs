@@ -77,7 +77,7 @@ fn rewrite(folder: &Path, text: &[u8], more: &[&str]) -> (Output, Vec<u8>) {
 }
 
 /// Encodes a text as an editor would save it.
-type Way = fn(&str) -> Vec<u8>;
+type Encoder = fn(&str) -> Vec<u8>;
 
 fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     let text = format!("\u{feff}{text}");
@@ -108,7 +108,7 @@ fn a_kubeconfig_is_rewritten_however_it_was_written() {
     for form in &forms {
         let crlf = form.replace('\n', "\r\n");
         let marked = format!("\u{feff}{form}");
-        let ways: [(&str, Way); 3] = [
+        let ways: [(&str, Encoder); 3] = [
             ("UTF-8", |text| text.into()),
             ("UTF-16 LE", |text| utf16(text, u16::to_le_bytes)),
             ("UTF-16 BE", |text| utf16(text, u16::to_be_bytes)),

@@ -32,7 +32,7 @@ use lab::Lab;
 
 /// The test cases by name.
 const CASES: &[(&str, fn())] = &[
-    ("ctrl_c_once_ends_what_is_in_hand", once),
+    ("ctrl_c_once_ends_the_running_step", once),
     ("ctrl_c_twice_ends_at_once", twice),
     ("ctrl_c_while_waiting_for_a_host", waiting),
     ("ctrl_c_at_the_question", asked),

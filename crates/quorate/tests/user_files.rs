@@ -44,9 +44,9 @@ const KEY: &str =
     "-----BEGIN PGP PUBLIC KEY BLOCK-----\n\nQQ==\n-----END PGP PUBLIC KEY BLOCK-----\n";
 
 /// Encodes a text as an editor would save it.
-type Way = fn(&str) -> Vec<u8>;
+type Encoder = fn(&str) -> Vec<u8>;
 
-const WAYS: [(&str, Way); 6] = [
+const ENCODERS: [(&str, Encoder); 6] = [
     ("UTF-8", |text| text.into()),
     ("a byte order mark", |text| format!("\u{feff}{text}").into()),
     ("CR LF", |text| text.replace('\n', "\r\n").into()),
@@ -85,7 +85,7 @@ fn a_cluster_is_the_same_however_its_files_were_saved() {
     let folder = tempfile::tempdir().unwrap();
     let mut expected = None;
     for text in [CLUSTER, FLOW] {
-        for (how, way) in WAYS {
+        for (how, way) in ENCODERS {
             for (name, text) in [
                 ("cluster.yaml", text),
                 ("pods.yaml", PODS),

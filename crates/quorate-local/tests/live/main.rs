@@ -1,7 +1,7 @@
 //! Tests real local hosts: boot, login, power off, freeze, cut and removal. They need root and the packages listed in
 //! `docs/reference/local-hosts.md`, and print a message if the machine cannot run them. Start at [`rig`].
 
-mod broken_off;
+mod interrupted;
 mod neighbours;
 mod rig;
 mod unified;

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_broken_off_is_no_backup() {
+    async fn what_was_interrupted_is_no_backup() {
         let machine = testing::machine();
         machine.write("/var/lib/quorate/conversion/files/etc/hosts", "half");
         assert_eq!(facts::backup(&machine.paths).unwrap(), None);

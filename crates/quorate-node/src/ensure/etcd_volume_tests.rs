@@ -279,8 +279,8 @@ async fn an_empty_disk_is_formatted_once_and_mounted_for_good() {
 }
 
 #[tokio::test]
-async fn what_was_broken_off_goes_on() {
-    if !is_inside("what_was_broken_off_goes_on") {
+async fn what_was_interrupted_goes_on() {
+    if !is_inside("what_was_interrupted_goes_on") {
         return;
     }
     let host = Host::new();

@@ -22,7 +22,7 @@ pub(super) struct LeavingNode {
     /// Its etcd member. `None`: the member was removed already.
     pub(super) member: Option<LeavingMember>,
     /// How it goes.
-    pub(super) way: Way,
+    pub(super) departure: Departure,
 }
 
 /// The etcd member of a node that leaves.
@@ -35,7 +35,7 @@ pub(super) struct LeavingMember {
 
 /// How a node leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Departure {
     /// The node is healthy: its replacement joins first, then the node is drained and its host is reset.
     Politely,
     /// The host responds, but its etcd member does not work: the member is removed first, and the host is reset.
@@ -76,7 +76,7 @@ impl LeavingNode {
             node,
             addresses,
             member: None,
-            way: Way::Left,
+            departure: Departure::Left,
         }
     }
 
@@ -95,7 +95,7 @@ impl LeavingNode {
                 peer_urls: member.peer_urls.clone(),
                 learner: member.learner,
             }),
-            way: Way::Silently(Silent::NeverStarted),
+            departure: Departure::Silently(Silent::NeverStarted),
         }
     }
 
@@ -117,15 +117,15 @@ impl LeavingNode {
         draft: &mut Draft,
     ) -> Result<Option<Self>, Refusal> {
         let node = name_of(intent, seen, id, member)?;
-        let way = match Condition::of(seen, quorum, id, member) {
-            Condition::Healthy | Condition::Mute { .. } => Way::Politely,
-            Condition::Sick { .. } | Condition::Emptied => Way::Sick,
+        let departure = match Condition::of(seen, quorum, id, member) {
+            Condition::Healthy | Condition::Mute { .. } => Departure::Politely,
+            Condition::Sick { .. } | Condition::Emptied => Departure::Sick,
             Condition::Unstarted => match node.as_ref().map(|node| seen.host(node)) {
-                Some(Ok(_)) => Way::Sick,
-                Some(Err(_)) | None => Way::Silently(Silent::NeverStarted),
+                Some(Ok(_)) => Departure::Sick,
+                Some(Err(_)) | None => Departure::Silently(Silent::NeverStarted),
             },
-            Condition::Unreached(_) => Way::Silently(Silent::Unreached),
-            Condition::Dead(_) => Way::Silently(Silent::Dead),
+            Condition::Unreached(_) => Departure::Silently(Silent::Unreached),
+            Condition::Dead(_) => Departure::Silently(Silent::Dead),
             Condition::Doubtful(accounts) => {
                 let node = host_of(seen, id, member)
                     .ok_or_else(|| Missing::not_looked(format!("the host of member {id}")))?;
@@ -137,7 +137,7 @@ impl LeavingNode {
                     accounts: Box::new(accounts),
                 };
                 if doubt.accepted(&intent.accepted) {
-                    Way::Silently(Silent::Accepted)
+                    Departure::Silently(Silent::Accepted)
                 } else {
                     draft.unsettled = true;
                     if may_become_a_verdict {
@@ -157,7 +157,7 @@ impl LeavingNode {
                 peer_urls: member.peer_urls.clone(),
                 learner: member.learner,
             }),
-            way,
+            departure,
         }))
     }
 
@@ -180,22 +180,22 @@ impl LeavingNode {
                 peer_urls: member.peer_urls.clone(),
                 learner: true,
             }),
-            way: if removed_from_spec {
-                Way::Sick
+            departure: if removed_from_spec {
+                Departure::Sick
             } else {
-                Way::Silently(Silent::NeverStarted)
+                Departure::Silently(Silent::NeverStarted)
             },
         })
     }
 
     /// Why its member and its entries in the cluster are removed.
     pub(super) fn because(&self, asked: &Reason) -> Reason {
-        match self.way {
-            Way::Politely | Way::Sick => asked.clone(),
-            Way::Silently(Silent::Dead) => Reason::Dead,
-            Way::Silently(Silent::Unreached) => Reason::Unreached,
-            Way::Silently(Silent::Accepted) => Reason::Accepted,
-            Way::Silently(Silent::NeverStarted) | Way::Left => Reason::LeftBehind,
+        match self.departure {
+            Departure::Politely | Departure::Sick => asked.clone(),
+            Departure::Silently(Silent::Dead) => Reason::Dead,
+            Departure::Silently(Silent::Unreached) => Reason::Unreached,
+            Departure::Silently(Silent::Accepted) => Reason::Accepted,
+            Departure::Silently(Silent::NeverStarted) | Departure::Left => Reason::LeftBehind,
         }
     }
 }
@@ -233,7 +233,7 @@ fn name_of(
             if is_replaced && has_left {
                 return Ok(Some(name));
             }
-            let way = match has_left {
+            let departure = match has_left {
                 true => format!("`quorate replace {name}` joins it at that address"),
                 false => format!("stop etcd at the old address, then run `quorate replace {name}`"),
             };

@@ -148,7 +148,10 @@ impl SshHosts {
     }
 
     async fn start(&self, node: &NodeName, arguments: &str) -> Result<Process, SshFailure> {
-        let (access, hashes) = (self.host(node)?.way.look()?, self.common.binaries.hashes());
+        let (access, hashes) = (
+            self.host(node)?.access.look()?,
+            self.common.binaries.hashes(),
+        );
         let mut process = Process::start(
             &self.common.control,
             &access,

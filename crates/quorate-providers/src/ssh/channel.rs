@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    Way,
+    AccessLookup,
     command::{ABSENT, Control, SshAccess, serve_script},
     failure::SshFailure,
     login,
@@ -306,7 +306,7 @@ pub(crate) async fn greeting(
 }
 
 /// Closes a shared connection. Succeeds if there is none.
-pub(super) async fn end_shared(control: &Control, way: &Way) {
+pub(super) async fn end_shared(control: &Control, way: &AccessLookup) {
     let Ok(access) = way.look() else { return };
     let Ok(args) = control.exit(&access) else {
         return;

@@ -1,6 +1,6 @@
 //! Gets the images that the cluster's nodes run for a host that is going to join. The host pulls them. Images that it cannot pull are transferred
 //! through this machine from a node that has them, with the same content and name. So are those of which it got another build than the cluster's
-//! node has. Start at [`Way::bring`].
+//! node has. Start at [`Transfers::bring`].
 
 use std::{
     cell::RefCell,
@@ -49,7 +49,7 @@ const BLOCK_BYTES: usize = 1 << 20;
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// The source and target of a transfer.
-pub(crate) struct Way<'a> {
+pub(crate) struct Transfers<'a> {
     pub(crate) control: &'a Control,
     /// Hashes of the binaries on the hosts.
     pub(crate) hashes: &'a [String],
@@ -126,13 +126,13 @@ impl SshHosts {
         progress: &mut dyn FnMut(String),
     ) -> Result<(), HostError> {
         let bring = async {
-            let (from, to) = (self.host(of)?.way.look()?, self.host(on)?.way.look()?);
+            let (from, to) = (self.host(of)?.access.look()?, self.host(on)?.access.look()?);
             let others = self
                 .hosts
                 .iter()
                 .filter(|(node, _)| *node != of && *node != on);
-            let others = others.filter_map(|(node, host)| Some((node, host.way.look().ok()?)));
-            let way = Way {
+            let others = others.filter_map(|(node, host)| Some((node, host.access.look().ok()?)));
+            let transfers = Transfers {
                 control: &self.common.control,
                 hashes: self.common.binaries.hashes(),
                 processor: processor_of(&self.common.control, &to).await?,
@@ -142,11 +142,15 @@ impl SshHosts {
                 to: &to,
                 exporting: &self.exporting,
             };
-            way.bring(images, progress).await?;
+            transfers.bring(images, progress).await?;
             let ids = |node| self.images_in_question(node, ImageQuestion::Ids(images.clone()));
             let (theirs, own) = tokio::join!(Box::pin(ids(of)), Box::pin(ids(on)));
             match (theirs.get(), own.get()) {
-                (Ok(theirs), Ok(own)) => way.replace(&other_builds(theirs, own), progress).await,
+                (Ok(theirs), Ok(own)) => {
+                    transfers
+                        .replace(&other_builds(theirs, own), progress)
+                        .await
+                }
                 (Err(missing), _) | (_, Err(missing)) => {
                     progress(format!(
                         "the builds were not compared with those of {of}: {missing}"
@@ -159,7 +163,7 @@ impl SshHosts {
     }
 }
 
-impl Way<'_> {
+impl Transfers<'_> {
     /// Makes the host pull all images, and transfers those that it cannot pull.
     ///
     /// # Errors

@@ -271,7 +271,7 @@ impl SshHosts {
             return Ok(());
         };
         let deliver = async {
-            let access = self.host(on)?.way.look()?;
+            let access = self.host(on)?.access.look()?;
             LocalBundle::open(dir, id)?
                 .deliver(&self.common.control, &access, progress)
                 .await
@@ -290,7 +290,7 @@ impl SshHosts {
             return Ok(None);
         };
         let fetch = async {
-            let access = self.host(on)?.way.look()?;
+            let access = self.host(on)?.access.look()?;
             let (control, hashes) = (&self.common.control, self.common.binaries.hashes());
             backups.fetch(control, &access, hashes, on, progress).await
         };

@@ -40,16 +40,16 @@ impl Happened {
     pub(super) fn to(&self, mut left: Left) -> Left {
         match self {
             Self::Destroyed(node) => {
-                left.in_hand.retain(|step| !on(step, node));
+                left.unfinished.retain(|step| !on(step, node));
                 each(&mut left.worlds, |world| world.lose_disk(node));
             }
             Self::CutOff(node) => each(&mut left.worlds, |world| world.cut(node)),
             Self::PoweredOff(node) => {
-                left.in_hand.retain(|step| !on(step, node));
+                left.unfinished.retain(|step| !on(step, node));
                 each(&mut left.worlds, |world| world.power_off(node));
             }
             Self::RollbackFailed(node) => {
-                left.in_hand.retain(|step| !on(step, node));
+                left.unfinished.retain(|step| !on(step, node));
                 each(&mut left.worlds, |world| world.fail_rollback(node));
             }
             Self::SandboxImageDeleted(node) => {

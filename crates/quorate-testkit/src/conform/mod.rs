@@ -51,7 +51,7 @@ pub struct Left {
     /// The possible worlds. There are several if effects were in flight. Empty: nothing is known.
     pub worlds: Vec<World>,
     /// Steps that hosts may still be executing, and may complete after another run has started.
-    pub in_hand: Vec<Step>,
+    pub unfinished: Vec<Step>,
 }
 
 /// The first event that the model does not allow.
@@ -106,7 +106,7 @@ pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Diverged> {
     }
     let mut first = None;
     for world in begins {
-        match Way::new(intent, plan, world, &before.in_hand).walk(events) {
+        match Replay::new(intent, plan, world, &before.unfinished).walk(events) {
             Ok(followed) => return Ok(followed),
             Err(diverged) => {
                 first.get_or_insert(diverged);
@@ -117,7 +117,7 @@ pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Diverged> {
 }
 
 /// One sequence of worlds that explains the journal.
-struct Way<'a> {
+struct Replay<'a> {
     intent: &'a Intent,
     approved: &'a Plan,
     fence: Option<Fence>,
@@ -128,7 +128,7 @@ struct Way<'a> {
     /// Effects that the journal has not reported as satisfied, and maybe never will.
     in_flight: Vec<Step>,
     /// Effects of earlier runs that hosts may still be executing.
-    in_hand: &'a [Step],
+    unfinished: &'a [Step],
     /// Steps that this run has seen satisfied. A later step may have undone one, as the end of an upgrade does with its beginning.
     satisfied: Vec<Step>,
     effects: usize,
@@ -136,8 +136,8 @@ struct Way<'a> {
     goal: Goal,
 }
 
-impl<'a> Way<'a> {
-    fn new(intent: &'a Intent, approved: &'a Plan, made: World, in_hand: &'a [Step]) -> Self {
+impl<'a> Replay<'a> {
+    fn new(intent: &'a Intent, approved: &'a Plan, made: World, unfinished: &'a [Step]) -> Self {
         Self {
             intent,
             approved,
@@ -145,7 +145,7 @@ impl<'a> Way<'a> {
             stage: None,
             made,
             in_flight: Vec::new(),
-            in_hand,
+            unfinished,
             satisfied: Vec::new(),
             effects: 0,
             prefixes: 0,
@@ -202,16 +202,16 @@ impl<'a> Way<'a> {
         // A host may still be executing a step of an earlier run, and complete it now or later, unless the run is done.
         let earlier: &[Step] = match verdict {
             Some(Verdict::Done) => &[],
-            _ => self.in_hand,
+            _ => self.unfinished,
         };
-        let in_hand = together(earlier, &self.in_flight);
+        let unfinished = together(earlier, &self.in_flight);
         Ok(Followed {
             effects: self.effects,
             prefixes: self.prefixes,
             verdict,
             left: Left {
-                worlds: self.with_and_without(&in_hand),
-                in_hand,
+                worlds: self.with_and_without(&unfinished),
+                unfinished,
             },
         })
     }
@@ -399,7 +399,7 @@ impl<'a> Way<'a> {
                 (Ensure::Host(HostState::LeaderMoved(state::LeaderMoved { member, .. })), _) => {
                     elect_another(&mut self.made, *member);
                 }
-                _ if self.in_hand.contains(other) && !self.satisfied.contains(other) => {
+                _ if self.unfinished.contains(other) && !self.satisfied.contains(other) => {
                     let mut made = self.made.clone();
                     self.make(&mut made, other);
                     if let Status::Reached(_) = other.status(&made.observe(self.intent)) {

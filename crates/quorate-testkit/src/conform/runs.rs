@@ -153,7 +153,7 @@ fn one(events: &[Event], before: &Left) -> (Found, Option<Left>) {
     let unknown = || {
         Some(Left {
             worlds: Vec::new(),
-            in_hand: together(&before.in_hand, &not_seen_satisfied(events)),
+            unfinished: together(&before.unfinished, &not_seen_satisfied(events)),
         })
     };
     // The plan for a known world explains more than the error from a constructed one.
@@ -167,7 +167,7 @@ fn one(events: &[Event], before: &Left) -> (Found, Option<Left>) {
     }
     let reconstructed = Left {
         worlds: Vec::new(),
-        in_hand: before.in_hand.clone(),
+        unfinished: before.unfinished.clone(),
     };
     match follow(events, if known { before } else { &reconstructed }) {
         Ok(followed) => {
@@ -200,7 +200,7 @@ fn most_likely_first(done: &Left, before: &Left) -> Left {
         .filter(|one| !done.worlds.contains(one));
     Left {
         worlds: done.worlds.iter().chain(others).cloned().collect(),
-        in_hand: before.in_hand.clone(),
+        unfinished: before.unfinished.clone(),
     }
 }
 

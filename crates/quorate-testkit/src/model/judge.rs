@@ -158,15 +158,15 @@ pub(super) struct Effect {
 
 /// Checks what a host has just done.
 pub(super) fn effect(rules: &Rules, before: &State, after: &State, slot: usize) -> Option<Broken> {
-    let in_hand = before.tasks[slot];
+    let running = before.tasks[slot];
     let effect = rules
         .engine
-        .effect(before.world, after.world, in_hand.task, || {
-            look_at(rules, before.world, after.world, in_hand.task)
+        .effect(before.world, after.world, running.task, || {
+            look_at(rules, before.world, after.world, running.task)
         });
     // After a fault, the backend may have failed since it was observed as ready.
     let struck = before.struck();
-    let stale = in_hand.permitted != 0 && in_hand.permitted != membership(rules, before.world);
+    let stale = running.permitted != 0 && running.permitted != membership(rules, before.world);
     if effect.broken.is_some() {
         effect.broken
     } else if effect.unready && !struck {

@@ -161,7 +161,7 @@ const SAFE: &str = "every effect is safe";
 const ENDS: &str = "with faults stopped, every run comes to an end";
 
 /// A path from the initial state: each state with the action that happened in it. The last state has no action.
-pub type Way = Vec<(State, Option<Action>)>;
+pub type Trace = Vec<(State, Option<Action>)>;
 
 /// The result of a check.
 #[derive(Debug)]
@@ -179,7 +179,7 @@ pub struct Report {
     /// At least one run reached its goal.
     pub done: bool,
     /// The first path to each kind of failure.
-    pub failures: Vec<(&'static str, Way)>,
+    pub failures: Vec<(&'static str, Trace)>,
     /// The same paths as stories.
     pub stories: Vec<String>,
     /// The numbers of cached values.

@@ -13,7 +13,7 @@ use super::{
     engine::{Answer, Asked, Deed, Judged, Outcome, Planned, View},
     judge,
     rules::Rules,
-    state::{Action, Broken, Fault, Hosts, InHand, NOBODY, OPERATORS, Op, Phase, State},
+    state::{Action, Broken, Fault, Hosts, NOBODY, OPERATORS, Op, Phase, RunningTask, State},
 };
 
 /// The identity of an operator in its run with that number.
@@ -313,7 +313,7 @@ impl Rules {
         match self.engine.answer(next.world, slot, &asked) {
             Answer::Task(task) => {
                 next.broken = judge::accepted(self, &next, op, slot, turn);
-                next.tasks[slot] = InHand {
+                next.tasks[slot] = RunningTask {
                     task,
                     by: op as u8,
                     permitted: judge::permitted(self, next.world, turn),
@@ -380,7 +380,7 @@ impl Rules {
         let stuck = match own.phase {
             Phase::Looking => matches!(judged, Judged::Trouble(_) | Judged::More),
             Phase::Acting => {
-                let waits = state.tasks.iter().any(|in_hand| in_hand.awaited_by(op));
+                let waits = state.tasks.iter().any(|running| running.awaited_by(op));
                 let lanes = self.engine.lanes(own.stage);
                 let goes_on = |slot: usize| {
                     usize::from(own.stood[slot]) < lanes.turns[slot].len()
@@ -415,9 +415,9 @@ impl Rules {
             // The process continues later. If it had no connection, hosts notice nothing.
             return (next.world != state.world).then_some(next);
         }
-        for in_hand in &mut next.tasks {
-            if in_hand.awaited_by(op) {
-                in_hand.by = NOBODY;
+        for running in &mut next.tasks {
+            if running.awaited_by(op) {
+                running.by = NOBODY;
             }
         }
         next.operators[op] = Op {

@@ -10,7 +10,9 @@ use super::{
     engine::{Deed, Judged},
     intern::{Memo, quick},
     rules::Rules,
-    state::{Action, Broken, FAULTS, Fault, Hosts, InHand, NOBODY, OPERATORS, Op, Phase, State},
+    state::{
+        Action, Broken, FAULTS, Fault, Hosts, NOBODY, OPERATORS, Op, Phase, RunningTask, State,
+    },
 };
 
 /// More actions than any path needs: a longer one is an endless loop.
@@ -88,10 +90,10 @@ impl Rules {
         let mut at = state.clone();
         let runs = state.operators.map(|own| own.run);
         at.world = self.engine.deed(state.world, Deed::Quiet { runs }).0;
-        for in_hand in &mut at.tasks {
-            if in_hand.task != 0 {
-                in_hand.by = NOBODY;
-                in_hand.permitted = 0;
+        for running in &mut at.tasks {
+            if running.task != 0 {
+                running.by = NOBODY;
+                running.permitted = 0;
             }
         }
         at.operators = [Op {
@@ -169,7 +171,7 @@ impl Rules {
         let lanes = self.engine.lanes(own.stage);
         usize::from(own.stood[slot]) < lanes.turns[slot].len()
             && !own.made.has(slot)
-            && state.tasks[slot] == InHand::default()
+            && state.tasks[slot] == RunningTask::default()
     }
 
     fn quiet_begin(&self, state: &State) -> Walk {
@@ -248,7 +250,7 @@ impl Rules {
     fn stride_actions(&self, at: &State, op: usize) -> Vec<Action> {
         let own = &at.operators[op];
         let mut actions = Vec::new();
-        let asked = at.tasks.iter().position(|in_hand| in_hand.awaited_by(op));
+        let asked = at.tasks.iter().position(|running| running.awaited_by(op));
         actions.extend(asked.map(|slot| Action::Work { slot }));
         match own.phase {
             Phase::Approved => actions.push(Action::Fence { op }),

@@ -12,7 +12,9 @@ use super::{
     Asks, Bounds, Pace, Procedure,
     engine::{Decisions, Deed, Engine, TaskProgress},
     judge,
-    state::{Action, Broken, FAULTS, Fault, Hosts, InHand, NOBODY, OPERATORS, Op, Phase, State},
+    state::{
+        Action, Broken, FAULTS, Fault, Hosts, NOBODY, OPERATORS, Op, Phase, RunningTask, State,
+    },
 };
 
 /// A procedure, its bounds, and the code that decides.
@@ -84,15 +86,15 @@ impl Rules {
         for op in 0..OPERATORS {
             self.actions_of(state, op, actions);
         }
-        for (slot, in_hand) in state.tasks.iter().enumerate() {
-            if in_hand.task == 0 {
+        for (slot, running) in state.tasks.iter().enumerate() {
+            if running.task == 0 {
                 continue;
             }
             actions.push(Action::Work { slot });
             actions.push(Action::Expire { slot });
-            if in_hand.by != NOBODY && self.may(state, Fault::LoseReply) {
+            if running.by != NOBODY && self.may(state, Fault::LoseReply) {
                 let fault = Fault::LoseReply;
-                actions.push(Action::Strikes { slot, fault });
+                actions.push(Action::Fault { slot, fault });
             }
         }
         if !self.at_rest(state) {
@@ -101,11 +103,11 @@ impl Rules {
                 actions.push(Action::Settle);
             }
         }
-        self.strikes(state, actions);
+        self.fault_actions(state, actions);
     }
 
     /// The faults that can hit hosts, and the recovery from them.
-    fn strikes(&self, state: &State, actions: &mut Vec<Action>) {
+    fn fault_actions(&self, state: &State, actions: &mut Vec<Action>) {
         let faults = [
             Fault::PowerCut,
             Fault::Isolate,
@@ -129,7 +131,7 @@ impl Rules {
                 if !self.engine.is_dead(&self.engine.nodes[slot]) {
                     actions.push(Action::PowerOn { slot });
                 } else if self.may(state, fault) {
-                    actions.push(Action::Strikes { slot, fault });
+                    actions.push(Action::Fault { slot, fault });
                 }
                 continue;
             }
@@ -137,7 +139,7 @@ impl Rules {
                 actions.push(Action::Rejoin { slot });
             }
             for &fault in &possible {
-                actions.push(Action::Strikes { slot, fault });
+                actions.push(Action::Fault { slot, fault });
             }
         }
     }
@@ -155,7 +157,7 @@ impl Rules {
             Action::Befalls { op, fault } => self.befalls(state, op, fault),
             Action::Work { slot } => self.work(state, slot),
             Action::Expire { slot } => self.expire(state, slot),
-            Action::Strikes { slot, fault } => self.strike(state, slot, fault),
+            Action::Fault { slot, fault } => self.inject(state, slot, fault),
             Action::Tick => {
                 let world = self.engine.tick(state.world);
                 (world != state.world).then(|| self.in_world(state, world))
@@ -191,7 +193,7 @@ impl Rules {
         next
     }
 
-    fn strike(&self, state: &State, slot: usize, fault: Fault) -> Option<State> {
+    fn inject(&self, state: &State, slot: usize, fault: Fault) -> Option<State> {
         let mut next = state.clone();
         next.spent[fault as usize] += 1;
         if fault == Fault::LoseReply {
@@ -208,7 +210,7 @@ impl Rules {
         }
         match fault {
             Fault::PowerCut | Fault::LoseData | Fault::LoseDisk => {
-                next.tasks[slot] = InHand::default();
+                next.tasks[slot] = RunningTask::default();
             }
             Fault::Kill
             | Fault::Sleep
@@ -225,8 +227,8 @@ impl Rules {
     }
 
     fn work(&self, state: &State, slot: usize) -> Option<State> {
-        let in_hand = state.tasks[slot];
-        let (world, advanced) = self.engine.advance(state.world, slot, in_hand.task);
+        let running = state.tasks[slot];
+        let (world, advanced) = self.engine.advance(state.world, slot, running.task);
         let mut next = self.in_world(state, world);
         if world != state.world {
             let broken = judge::effect(self, state, &next, slot);
@@ -235,15 +237,15 @@ impl Rules {
         match advanced {
             TaskProgress::NotYet => return Some(next),
             TaskProgress::Done => {
-                next.tasks[slot] = InHand::default();
-                if in_hand.by != NOBODY {
-                    self.made(&mut next, usize::from(in_hand.by), slot);
+                next.tasks[slot] = RunningTask::default();
+                if running.by != NOBODY {
+                    self.made(&mut next, usize::from(running.by), slot);
                 }
             }
             TaskProgress::Failed => {
-                next.tasks[slot] = InHand::default();
-                if in_hand.by != NOBODY {
-                    self.end(&mut next, usize::from(in_hand.by), false);
+                next.tasks[slot] = RunningTask::default();
+                if running.by != NOBODY {
+                    self.end(&mut next, usize::from(running.by), false);
                 }
             }
         }
@@ -252,16 +254,16 @@ impl Rules {
 
     /// A host gives up a task if what it waits for will not happen.
     fn expire(&self, state: &State, slot: usize) -> Option<State> {
-        let in_hand = state.tasks[slot];
-        let stuck = self.engine.advance(state.world, slot, in_hand.task)
+        let running = state.tasks[slot];
+        let stuck = self.engine.advance(state.world, slot, running.task)
             == (state.world, TaskProgress::NotYet);
         if !stuck || !self.at_rest(state) {
             return None;
         }
         let mut next = state.clone();
-        next.tasks[slot] = InHand::default();
-        if in_hand.by != NOBODY {
-            self.end(&mut next, usize::from(in_hand.by), false);
+        next.tasks[slot] = RunningTask::default();
+        if running.by != NOBODY {
+            self.end(&mut next, usize::from(running.by), false);
         }
         Some(next)
     }
@@ -281,9 +283,9 @@ impl Rules {
             },
         };
         state.world = self.engine.deed(state.world, deed).0;
-        for in_hand in &mut state.tasks {
-            if in_hand.awaited_by(op) {
-                in_hand.by = NOBODY;
+        for running in &mut state.tasks {
+            if running.awaited_by(op) {
+                running.by = NOBODY;
             }
         }
         state.operators[op] = Op {

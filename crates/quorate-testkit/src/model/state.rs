@@ -16,7 +16,7 @@ pub struct State {
     /// The world, in its canonical form.
     pub world: u32,
     /// The task that each host is executing.
-    pub tasks: [InHand; HOSTS_MAX],
+    pub tasks: [RunningTask; HOSTS_MAX],
     /// The operators.
     pub operators: [Op; OPERATORS],
     /// How often each kind of fault has happened.
@@ -41,7 +41,7 @@ impl State {
 
 /// A task that a host has accepted. The host executes it whatever happens to the operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct InHand {
+pub struct RunningTask {
     /// Its number. 0: the host has no task.
     pub task: u32,
     /// The operator that waits for its end.
@@ -50,7 +50,7 @@ pub struct InHand {
     pub permitted: u16,
 }
 
-impl InHand {
+impl RunningTask {
     /// Whether that operator waits for its end.
     pub fn awaited_by(self, op: usize) -> bool {
         self.task != 0 && usize::from(self.by) == op
@@ -290,7 +290,7 @@ pub enum Action {
         fault: Fault,
     },
     /// A fault hits a host.
-    Strikes {
+    Fault {
         /// The host.
         slot: usize,
         /// The fault.

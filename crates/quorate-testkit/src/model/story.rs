@@ -201,7 +201,7 @@ impl Rules {
                 Fault::Kill => format!("{}'s process is killed", user(op)),
                 _ => format!("{}'s machine sleeps", user(op)),
             },
-            Action::Strikes { slot, fault } => {
+            Action::Fault { slot, fault } => {
                 let node = node(slot);
                 match fault {
                     Fault::LoseReply => format!("the answer of {node} is lost"),

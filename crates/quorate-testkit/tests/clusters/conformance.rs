@@ -118,7 +118,7 @@ fn situations() -> Vec<Situation> {
 fn begins(situation: &Situation) -> Left {
     Left {
         worlds: vec![situation.world.clone()],
-        in_hand: Vec::new(),
+        unfinished: Vec::new(),
     }
 }
 
@@ -294,11 +294,11 @@ async fn a_run_has_nothing_left_to_do_when_hosts_have_finished() {
     };
     let second = [planned_in(&left.worlds[0], &events[0]), done];
     followed(&second, &left, "the second");
-    let nothing_in_hand = Left {
+    let nothing_unfinished = Left {
         worlds: vec![left.worlds[0].clone()],
-        in_hand: Vec::new(),
+        unfinished: Vec::new(),
     };
-    let diverged = follow(&second, &nothing_in_hand).expect_err("nobody did it");
+    let diverged = follow(&second, &nothing_unfinished).expect_err("nobody did it");
     assert!(diverged.what.contains("done, and yet"), "{diverged}");
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use quorate_drill::PowerSwitches;
 use quorate_plan::{Intent, NodeName, spec::Machine};
-use quorate_providers::{Machines, SshAccess, Way};
+use quorate_providers::{AccessLookup, Machines, SshAccess};
 
 use crate::{cluster::ClusterFile, failure::Failure};
 
@@ -20,7 +20,7 @@ pub(crate) async fn changes_here(_: &ClusterFile, _: &str) -> Result<Vec<String>
 pub(crate) fn machines(
     _: &Intent,
     _: Option<&Path>,
-) -> Result<(BTreeMap<NodeName, Way>, Machines), Failure> {
+) -> Result<(BTreeMap<NodeName, AccessLookup>, Machines), Failure> {
     absent()
 }
 

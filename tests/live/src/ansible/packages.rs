@@ -9,7 +9,7 @@ use std::{fs, time::Duration};
 use anyhow::Result;
 
 use super::site::{
-    ANSIBLE, OLDEST, SITE, broken_off_when, changes, nothing_to_do, play, settle, trust,
+    ANSIBLE, OLDEST, SITE, changes, interrupt_when, nothing_to_do, play, settle, trust,
     wait_until_idle,
 };
 use crate::{
@@ -57,7 +57,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     let names = HOSTS.map(|(host, _)| host);
     foreseen(stage, &hosts, &names, &repositories.version)?;
     wrong(stage, &hosts, &repositories, &file)?;
-    broken_off(stage, &hosts)?;
+    interrupted(stage, &hosts)?;
 
     let brought = play(stage, OLDEST, SITE, &[])?;
     stage.check(
@@ -88,9 +88,9 @@ fn distribution(hosts: &Bare, repositories: &Repositories) -> Result<()> {
 }
 
 /// Kills a play while dpkg unpacks packages on the first host, and cuts that host's power at the same moment.
-fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
+fn interrupted(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let victim = "cp-1";
-    broken_off_when(stage, "dpkg unpacks on cp-1", Duration::ZERO, |_| {
+    interrupt_when(stage, "dpkg unpacks on cp-1", Duration::ZERO, |_| {
         hosts.holds(victim, UNPACKING)
     })?;
     hosts.power_off(victim)?;

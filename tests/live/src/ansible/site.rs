@@ -83,7 +83,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 fn with_plays(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<BTreeSet<String>> {
     let names = HOSTS.map(|(host, _)| host);
     foreseen(stage, hosts, &names)?;
-    broken_off(stage, hosts)?;
+    interrupted(stage, hosts)?;
     let directory = stage.directory.clone();
     let reading = Reading {
         words: &[("prod", NAME)],
@@ -337,7 +337,7 @@ pub fn play(stage: &Stage, which: &str, book: &str, more: &[&str]) -> Result<Out
 
 /// Kills three plays, each at a seeded delay after an event: the first host has containerd, it has its etcd, and etcd has a learner. The lock stays on
 /// the hosts, and the next play continues.
-fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
+fn interrupted(stage: &mut Stage, hosts: &Bare) -> Result<()> {
     let learner = format!("{ETCDCTL} member list | grep -q 'true$'");
     for (when, condition) in [
         (
@@ -351,7 +351,7 @@ fn broken_off(stage: &mut Stage, hosts: &Bare) -> Result<()> {
         ("etcd has a learner", learner.as_str()),
     ] {
         let delay = Duration::from_millis(stage.random(KILL_DELAY_MAX_MS) as u64);
-        broken_off_when(stage, when, delay, |_| hosts.holds("cp-1", condition))?;
+        interrupt_when(stage, when, delay, |_| hosts.holds("cp-1", condition))?;
         wait_until_idle(stage, hosts, &HOSTS.map(|(host, _)| host));
     }
     Ok(())
@@ -367,13 +367,13 @@ pub fn wait_until_idle(stage: &mut Stage, hosts: &Bare, names: &[&str]) {
 }
 
 /// Starts a play of the collection. Once the condition holds and the delay has passed, kills it with all its workers.
-pub fn broken_off_when(
+pub fn interrupt_when(
     stage: &mut Stage,
     when: &str,
     delay: Duration,
     condition: impl FnMut(&Stage) -> bool,
 ) -> Result<()> {
-    let log = fs::File::create(stage.directory.join("broken-off.log"))?;
+    let log = fs::File::create(stage.directory.join("interrupted.log"))?;
     let mut child = playbook(stage, ANSIBLE, SITE, &[])?
         .process_group(0)
         .stdout(log.try_clone()?)
@@ -393,7 +393,7 @@ pub fn broken_off_when(
     end_workers(stage)?;
     stage.check("it had not ended by itself", ended.code().is_none());
     if !came || ended.code().is_some() {
-        let text = fs::read_to_string(stage.directory.join("broken-off.log"))?;
+        let text = fs::read_to_string(stage.directory.join("interrupted.log"))?;
         stage.say(&tail(&text, 60));
     }
     Ok(())

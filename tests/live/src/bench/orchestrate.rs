@@ -33,15 +33,15 @@ const ROUNDS: usize = 3;
 
 /// The tool that brings hosts into the state of the cluster file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Driver {
     Apply,
     Play,
     Mitogen,
 }
 
-const WAYS: [Way; 3] = [Way::Apply, Way::Play, Way::Mitogen];
+const DRIVERS: [Driver; 3] = [Driver::Apply, Driver::Play, Driver::Mitogen];
 
-impl Way {
+impl Driver {
     fn name(self) -> &'static str {
         match self {
             Self::Apply => "quorate apply",
@@ -62,10 +62,10 @@ struct Took {
 pub fn run(stage: &mut Stage) -> Result<()> {
     let rounds = super::rounds(ROUNDS)?;
     let mut brought_up = Vec::new();
-    let mut nothing = WAYS.map(|way| (way, Vec::new()));
+    let mut nothing = DRIVERS.map(|way| (way, Vec::new()));
     let mut execs = Vec::new();
     let mut cold = (Vec::new(), Vec::new());
-    for (at, way) in WAYS.into_iter().enumerate() {
+    for (at, way) in DRIVERS.into_iter().enumerate() {
         if at > 0 {
             stage.succeed(&["local", "destroy", "--cluster", NAME, "--yes"])?;
             stage.tell(NAME, Happened::AllDestroyed);
@@ -177,12 +177,12 @@ fn program(command: &mut Command) -> Result<Result<(), String>> {
     })
 }
 
-fn command(stage: &Stage, way: Way, file: &str) -> Result<Command> {
-    if way == Way::Apply {
+fn command(stage: &Stage, way: Driver, file: &str) -> Result<Command> {
+    if way == Driver::Apply {
         return Ok(stage.command(&["apply", "--yes", "-f", file]));
     }
     let mut play = site::playbook(stage, ANSIBLE, SITE, &[])?;
-    if way == Way::Mitogen {
+    if way == Driver::Mitogen {
         let plugins = std::env::var_os("QUORATE_MITOGEN")
             .context("QUORATE_MITOGEN is not set: run `cargo xtask bench orchestrate`")?;
         play.env("ANSIBLE_STRATEGY_PLUGINS", plugins)

@@ -53,7 +53,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     for _ in 0..rounds {
         for hand in [true, false] {
             let next = names.next().context("there is a name")?;
-            let dead = bench.strike(stage, &mut there, &next)?;
+            let dead = bench.fail_node(stage, &mut there, &next)?;
             if hand {
                 stage.tell(NAME, Happened::ByHand);
                 by_hand.push(bench.by_hand(stage, &there, &dead)?);
@@ -123,7 +123,7 @@ impl Bench {
 
     /// Powers off a control-plane node that is not the etcd leader, and puts `next` into the cluster file for it. Waits until Quorate reports the
     /// node as dead, so that neither kind of replacement has to detect that first.
-    fn strike(&self, stage: &mut Stage, there: &mut [String], next: &str) -> Result<String> {
+    fn fail_node(&self, stage: &mut Stage, there: &mut [String], next: &str) -> Result<String> {
         let names: Vec<&str> = there.iter().map(String::as_str).collect();
         let leading = leader(self.control_plane_nodes.hosts(), &names)?;
         let dead = names

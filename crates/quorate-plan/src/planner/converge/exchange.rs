@@ -18,7 +18,7 @@ use crate::{
     plan::Stage,
     planner::{
         draft::Draft,
-        leaving_node::{LeavingNode, Way},
+        leaving_node::{Departure, LeavingNode},
     },
     quorum::Quorum,
     state::Status,
@@ -128,10 +128,10 @@ impl Convergence<'_> {
             left: VecDeque::new(),
         };
         for leaving_node in leaving_nodes {
-            match leaving_node.way {
-                Way::Left => queue.left.push_back(leaving_node),
-                Way::Politely => queue.politely.push_back(leaving_node),
-                Way::Sick | Way::Silently(_) => queue.gone.push_back(leaving_node),
+            match leaving_node.departure {
+                Departure::Left => queue.left.push_back(leaving_node),
+                Departure::Politely => queue.politely.push_back(leaving_node),
+                Departure::Sick | Departure::Silently(_) => queue.gone.push_back(leaving_node),
             }
         }
         self.in_turn(&mut queue.politely, &quorum);

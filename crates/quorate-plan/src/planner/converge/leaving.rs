@@ -18,7 +18,7 @@ use crate::{
     observation::{ApiView, Power, Target},
     planner::{
         draft::Draft,
-        leaving_node::{LeavingNode, Way, addresses, has_marker},
+        leaving_node::{Departure, LeavingNode, addresses, has_marker},
         records, situation,
     },
     quorum::Quorum,
@@ -178,7 +178,7 @@ impl Convergence<'_> {
         let because = || leaving_node.because(&self.leaves);
         let titled = |what: &str| format!("Remove {}: {what}", leaving_node.label());
         let mut steps = Vec::new();
-        let politely = leaving_node.way == Way::Politely;
+        let politely = leaving_node.departure == Departure::Politely;
         self.foresee_reset(draft, leaving_node);
         if let Some(node) = leaving_node.node.as_ref().filter(|_| politely) {
             self.target_told(draft, node);
@@ -198,7 +198,8 @@ impl Convergence<'_> {
         let leads = self
             .quorum()
             .is_ok_and(|quorum| quorum.leader == Some(member.id));
-        let moves = voters > 1 && (politely || (leaving_node.way == Way::Sick && leads));
+        let moves =
+            voters > 1 && (politely || (leaving_node.departure == Departure::Sick && leads));
         if let Some(node) = leaving_node.node.as_ref().filter(|_| moves) {
             let to = self.spec.peers().into_iter();
             let moved = HostState::LeaderMoved(state::LeaderMoved {
@@ -336,10 +337,10 @@ impl Convergence<'_> {
         let node = leaving_node.node.as_ref()?;
         let machine = self.intent.machine(node)?;
         let step = self.reset_of(node, machine.address);
-        match leaving_node.way {
-            Way::Politely | Way::Sick => Some(step),
-            Way::Silently(_) => None,
-            Way::Left => match self.seen.hosts.get(node)? {
+        match leaving_node.departure {
+            Departure::Politely | Departure::Sick => Some(step),
+            Departure::Silently(_) => None,
+            Departure::Left => match self.seen.hosts.get(node)? {
                 Seen::Known { value, .. } => has_marker(self.intent, value).then_some(step),
                 Seen::Unknown(_) => {
                     match host_account(self.seen, node) {

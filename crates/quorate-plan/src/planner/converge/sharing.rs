@@ -12,7 +12,7 @@ use crate::{
     kubeadm::Peer,
     planner::{
         draft::Draft,
-        leaving_node::{LeavingNode, Way},
+        leaving_node::{Departure, LeavingNode},
     },
     state::{self, HostState},
     step::{Reason, Step},
@@ -84,7 +84,7 @@ impl Convergence<'_> {
         leaving_nodes: impl Iterator<Item = &'l LeavingNode>,
     ) -> BTreeSet<Peer> {
         leaving_nodes
-            .filter(|leaving_node| leaving_node.way == Way::Politely)
+            .filter(|leaving_node| leaving_node.departure == Departure::Politely)
             .filter_map(|leaving_node| {
                 Some(Peer {
                     name: leaving_node.node.clone()?,
@@ -120,10 +120,10 @@ impl Convergence<'_> {
     /// A host that responds stops sharing the address before its API server stops.
     fn unshare(&self, leaving_node: &LeavingNode, because: Reason) -> Option<Step> {
         self.spec.shared_address()?;
-        match leaving_node.way {
-            Way::Politely | Way::Sick => {}
+        match leaving_node.departure {
+            Departure::Politely | Departure::Sick => {}
             // If the host responds at all, it is reset.
-            Way::Silently(_) | Way::Left => return None,
+            Departure::Silently(_) | Departure::Left => return None,
         }
         let gone = HostState::SharedAddressRemoved(state::SharedAddressRemoved {});
         Some(self.host(leaving_node.node.as_ref()?, gone, because))

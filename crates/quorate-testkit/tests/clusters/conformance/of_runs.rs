@@ -44,9 +44,9 @@ async fn a_journal_on_disk_is_followed() {
 
 /// No world explains the plan of the second run. The hosts still complete what the first run requested.
 #[tokio::test(start_paused = true)]
-async fn what_hosts_have_in_hand_outlasts_a_run_that_is_not_followed() {
+async fn an_unfinished_step_outlasts_a_run_that_is_not_followed() {
     let (events, left) = killed_within("containerd runs").await;
-    let in_hand = left.in_hand.last().expect("it was begun").clone();
+    let unfinished = left.unfinished.last().expect("it was begun").clone();
     let before = planned_in(&left.worlds[0], &events[0]);
     let mut second = before.clone();
     let (Event::Started { plan: odd, .. }, Event::Started { plan, .. }) = (&mut second, &before)
@@ -57,10 +57,10 @@ async fn what_hosts_have_in_hand_outlasts_a_run_that_is_not_followed() {
     // The third run observes before that host has finished, and finds the step satisfied when it is next.
     let (at, stage) = (1..)
         .zip(&plan.stages)
-        .find(|(_, stage)| stage.steps.contains(&in_hand))
+        .find(|(_, stage)| stage.steps.contains(&unfinished))
         .expect("it was planned");
-    let lane = stage.steps.iter().filter(|step| step.on == in_hand.on);
-    let next = lane.skip_while(|step| **step != in_hand).nth(1);
+    let lane = stage.steps.iter().filter(|step| step.on == unfinished.on);
+    let next = lane.skip_while(|step| **step != unfinished).nth(1);
     let third = [
         before.clone(),
         Event::Fenced { fence: Fence(3) },

@@ -33,7 +33,7 @@ fn killed_after(delay: Duration, part: &str, rig: &Rig, name: &ClusterName) -> b
     let mut child = Command::new(std::env::current_exe().expect("this program"))
         .args([
             "--exact",
-            "broken_off::a_command_killed_at_any_point_is_completed_or_undone",
+            "interrupted::a_command_killed_at_any_point_is_completed_or_undone",
             "--nocapture",
         ])
         .env(
