@@ -297,7 +297,7 @@ fn runbooks(findings: &mut Vec<String>) -> Result<()> {
     let read = |file: &str| {
         std::fs::read_to_string(build::root().join("crates/quorate-plan/src").join(file))
     };
-    let entries = read("refusal_table.rs")? + &read("refusal_table/maintenance.rs")?;
+    let entries = read("refusal_table/mod.rs")? + &read("refusal_table/maintenance.rs")?;
     for line in entries.lines() {
         // `Variant = "its-name"`
         let variant = line.trim_start().split_once(" = \"");

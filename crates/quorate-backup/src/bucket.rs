@@ -16,7 +16,7 @@ use object_store::{
 };
 use quorate_aws::{AwsError, BucketPlace, Options, Retries};
 use quorate_base::escape;
-use quorate_plan::{ClusterName, s3_url::S3Url};
+use quorate_plan::{ClusterName, spec::s3_url::S3Url};
 
 use crate::{
     Hashed, Partial, has_room,

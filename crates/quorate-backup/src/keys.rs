@@ -14,7 +14,7 @@ use age::{
     x25519,
 };
 use quorate_base::escape;
-use quorate_plan::schedule::BackupSchedule;
+use quorate_plan::spec::schedule::BackupSchedule;
 use zeroize::Zeroizing;
 
 use crate::age_header;
@@ -72,7 +72,7 @@ impl IdentityFile {
             return Ok(Self::Encrypted(bytes.to_vec()));
         }
         let invalid = || KeyError::Identity(file.to_owned());
-        let (text, _) = quorate_plan::text::decode(bytes).map_err(|_| invalid())?;
+        let (text, _) = quorate_plan::primitives::text::decode(bytes).map_err(|_| invalid())?;
         let lines = text.trim().lines().flat_map(|line| [line.trim(), "\n"]);
         let text = Zeroizing::new(lines.collect::<String>());
         if text.starts_with("-----BEGIN AGE ENCRYPTED FILE-----") {

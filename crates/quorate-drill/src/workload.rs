@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::escape;
 use quorate_kube::{Client, KubeError, Listing, Reason};
-use quorate_plan::{NodeName, Observation, Spec, image::Image};
+use quorate_plan::{NodeName, Observation, Spec, primitives::image::Image};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

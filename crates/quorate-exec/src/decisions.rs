@@ -12,7 +12,7 @@ use std::{
 };
 
 use flate2::{Compression, bufread::MultiGzDecoder, write::GzEncoder};
-use quorate_plan::{Intent, Observation, next::Decision};
+use quorate_plan::{Intent, Observation, plan::next::Decision};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::journal::{JournalError, io_error};

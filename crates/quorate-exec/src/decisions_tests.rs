@@ -1,4 +1,4 @@
-use quorate_plan::{Event, Operator, Plan, event::Verdict};
+use quorate_plan::{Event, Operator, Plan, protocol::event::Verdict};
 
 use super::*;
 use crate::{

@@ -12,7 +12,9 @@ use std::{
 use quorate_base::utc;
 use quorate_plan::{
     Claim, Ensure, Fence, Intent, Missing, NodeName, Observation, Operator, Place, Plan, Refusal,
-    Seen, health, observation::Power, quorum,
+    Seen,
+    derived::{health, quorum},
+    observation::Power,
 };
 
 use crate::{

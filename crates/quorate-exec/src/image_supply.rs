@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     Intent, Missing, NodeName, Observation, Seen,
     planner::image_supply::{Need, needs},
-    wire::ImageQuestion,
+    protocol::wire::ImageQuestion,
 };
 
 use crate::{seam::Hosts, side_by_side::side_by_side};

@@ -1,4 +1,4 @@
-use quorate_plan::{Fence, event::Verdict};
+use quorate_plan::{Fence, protocol::event::Verdict};
 
 use super::*;
 

@@ -13,10 +13,9 @@ use quorate_plan::{
     Intent, Missing, NodeName, Observation, Plan, Planning, Refusal, Seen,
     assessment::{Health, assess},
     kubeadm::dns_address,
-    lint,
     observation::{HostFacts, HostReport, InfraView, Look, Power, Sightings, Target},
     plan,
-    plan::Waiting,
+    plan::{Waiting, lint},
     spec::EtcdDevice,
 };
 use tokio::time::{Instant, sleep, timeout};

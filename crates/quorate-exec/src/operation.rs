@@ -6,8 +6,8 @@
 use std::{path::Path, time::Duration};
 
 use quorate_plan::{
-    Ensure, Event, Goal, HostState, Intent, Observation, Plan, Planning, event::Verdict,
-    plan::Waiting,
+    Ensure, Event, Goal, HostState, Intent, Observation, Plan, Planning, plan::Waiting,
+    protocol::event::Verdict,
 };
 
 use crate::{

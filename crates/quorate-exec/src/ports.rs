@@ -6,8 +6,8 @@ use futures_util::future::join;
 use quorate_plan::{
     Intent, Missing, NodeName, Observation, Plan, Refusal,
     planner::firewall::{self, Connection},
-    ports::{Probe, Protocol},
-    wire::PortQuestion,
+    protocol::wire::PortQuestion,
+    spec::ports::{Probe, Protocol},
 };
 
 use crate::{HOSTS_AT_ONCE, HostError, Hosts, side_by_side};

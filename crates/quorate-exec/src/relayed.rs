@@ -11,12 +11,11 @@ use quorate_base::escape;
 use quorate_plan::{
     Claim, Ensure, Event, HostState, NodeName, Observation, Place, Request, Sealed, Spec, Stage,
     Status, Step, admit,
-    event::Verdict,
-    next::{self, Hold, Next},
     observation::Fencing,
     plan,
+    plan::next::{self, Hold, Next},
+    protocol::{event::Verdict, wire::RelayedRequest},
     state::Difference,
-    wire::RelayedRequest,
 };
 use tokio::time::{Instant, sleep};
 

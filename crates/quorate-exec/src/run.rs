@@ -12,12 +12,14 @@ use std::{
 use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{
     Event, Intent, Observation, Operator, Place, Plan, Planning, Quorum, Refusal, Stage, Step,
-    event::Verdict,
+    derived::quorum,
     guard::passed_over,
-    next::{Decision, Hold, Next, next},
     plan,
-    plan::Waiting,
-    quorum,
+    plan::{
+        Waiting,
+        next::{Decision, Hold, Next, next},
+    },
+    protocol::event::Verdict,
     refusal::RefusalCode,
 };
 use tokio::time::{Instant, sleep};

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use quorate_plan::{
     Claim, Fence, HostState, InfraState, MemberId, NodeName, Operator, Refusal, Request, Sealed,
     SecretTransfer, Seen,
-    admit::Recipient,
-    certificates::{Question, Reply},
+    control_plane::certificates::{Question, Reply},
     drill::{DrillCall, DrillReply},
+    guard::admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
-    ports::Probe,
-    wire::{ImageQuestion, Outcome, PortQuestion},
+    protocol::wire::{ImageQuestion, Outcome, PortQuestion},
+    spec::ports::Probe,
 };
 
 pub use quorate_plan::observation::Look;

@@ -8,7 +8,7 @@ use std::{
 use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{
     Ensure, Event, Evidence, HostState, InfraState, NodeName, Place, Refusal, Request, Stage,
-    Status, Step, event::Verdict, refusal::RefusalCode,
+    Status, Step, protocol::event::Verdict, refusal::RefusalCode,
 };
 use tokio::{
     sync::Mutex,

@@ -1,6 +1,6 @@
 //! A problem that a lint reports.
 
-pub use quorate_plan::diagnostic::Severity;
+pub use quorate_plan::primitives::diagnostic::Severity;
 use serde::Serialize;
 
 use crate::Code;

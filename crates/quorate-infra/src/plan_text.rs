@@ -17,7 +17,8 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Value, String> {
         [0x1f, 0x8b, ..] => return Err("found a compressed file".to_owned()),
         _ => {}
     }
-    let (text, _) = quorate_plan::text::decode(bytes).map_err(|what| format!("found {what}"))?;
+    let (text, _) =
+        quorate_plan::primitives::text::decode(bytes).map_err(|what| format!("found {what}"))?;
     if text.trim().is_empty() {
         return Err("found an empty file".to_owned());
     }

@@ -5,7 +5,10 @@ use quorate_etcd::{EndpointError, EtcdError};
 use quorate_kube::{ApplyError, KubeError, KubeconfigError};
 use quorate_plan::{Missing, Refusal};
 
-use crate::{command::CommandError, durable::FileError, seal::SealError, shown};
+use crate::{
+    seal::SealError,
+    system::{command::CommandError, durable::FileError, shown},
+};
 
 /// Why an action failed or was not completed. Every action may be requested again.
 #[derive(Debug, thiserror::Error)]

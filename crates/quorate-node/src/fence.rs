@@ -17,7 +17,7 @@ use quorate_plan::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use crate::system::{
     durable::{self, FileError},
     paths::Paths,
 };

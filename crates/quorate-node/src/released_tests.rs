@@ -7,11 +7,10 @@ use quorate_plan::{
 };
 
 use crate::{
-    durable::read_json,
+    backup::off_host,
     facts::{self, Installed, etcd_volume},
     fence::Fences,
-    off_host,
-    paths::Paths,
+    system::{durable::read_json, paths::Paths},
 };
 
 /// The host with the stored state.

@@ -5,7 +5,7 @@
 use std::io::Read as _;
 
 use age::{armor::ArmoredReader, x25519};
-use quorate_plan::{Sealed, admit::Recipient};
+use quorate_plan::{Sealed, guard::admit::Recipient};
 use zeroize::Zeroizing;
 
 use quorate_backup::age_header;
@@ -169,7 +169,7 @@ impl Secret for JoinToken {
 pub(crate) fn seal<S: Secret>(secret: &S, to: &Recipient) -> Result<Sealed, SealError> {
     let recipient: x25519::Recipient =
         to.0.parse()
-            .map_err(|_| SealError::Recipient(crate::shown::line(&to.0)))?;
+            .map_err(|_| SealError::Recipient(crate::system::shown::line(&to.0)))?;
     let parts: Vec<&[u8]> = std::iter::once(S::NAME.as_bytes())
         .chain(secret.parts())
         .collect();

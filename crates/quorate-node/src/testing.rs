@@ -11,10 +11,9 @@ use quorate_plan::{
 };
 
 use crate::{
-    command::Tools,
     ensure::{Progress, Work},
-    paths::Paths,
     seal::Identity,
+    system::{command::Tools, paths::Paths},
 };
 
 /// A machine. Its folder is deleted when this value is dropped.
@@ -175,16 +174,19 @@ pub(crate) fn in_namespace(test: &str) -> bool {
         eprintln!("SKIPPED: {test}: only root has mount namespaces and devices");
         return false;
     }
-    let status = std::process::Command::new("unshare")
+    let output = std::process::Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE, "1")
-        .status()
+        .stderr(std::process::Stdio::inherit())
+        .output()
         .unwrap();
+    // With a wrong name it succeeds without running anything.
+    let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
-        status.success(),
-        "{test} in a namespace of its own: {status}"
+        output.status.success() && printed.contains(" 1 passed"),
+        "{test} in a namespace of its own: {printed}"
     );
     false
 }

@@ -7,14 +7,16 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::schedule::BackupSummary;
+pub use crate::spec::schedule::BackupSummary;
 use crate::{
     NodeName, Spec,
-    kubeadm_config::KubeadmConfig,
-    manifest::Manifest,
-    schedule::BackupSchedule,
-    settings::{API_SERVER, Settings},
-    version::Version,
+    control_plane::{
+        kubeadm_config::KubeadmConfig,
+        manifest::Manifest,
+        settings::{API_SERVER, Settings},
+    },
+    primitives::version::Version,
+    spec::schedule::BackupSchedule,
 };
 
 /// The file `backup.json` of an archive.

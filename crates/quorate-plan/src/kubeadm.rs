@@ -11,20 +11,19 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::address::Peer;
+pub use crate::primitives::address::Peer;
 use crate::{
     ClusterName,
-    address::EndpointName,
-    adopted::Adopted,
-    cgroup::Cgroup,
-    image::Image,
-    inheritance::KUBELET,
-    kube_vip::KubeVip,
+    control_plane::{
+        adopted::Adopted,
+        inheritance::KUBELET,
+        kube_vip::KubeVip,
+        settings::{API_SERVER, ByHand, Settings},
+        timers::TimerFlags,
+    },
     observation::{Arguments, Kubelet, MachineKind},
-    proxies,
-    settings::{API_SERVER, ByHand, Settings},
+    primitives::{address::EndpointName, cgroup::Cgroup, image::Image, proxies},
     spec::Packages,
-    timers::TimerFlags,
 };
 
 /// How containerd and the kubelet are configured on a machine of this kind.
@@ -41,8 +40,8 @@ impl RuntimeSettings {
     /// The value that a host records as [`crate::observation::Components::configuration`] after it was configured like this.
     pub fn digest(&self, packages: Option<&Packages>) -> String {
         match packages {
-            None => crate::digest::digest(self),
-            Some(packages) => crate::digest::digest(&(self, packages.without_nodes())),
+            None => crate::primitives::digest::digest(self),
+            Some(packages) => crate::primitives::digest::digest(&(self, packages.without_nodes())),
         }
     }
 }
@@ -94,7 +93,7 @@ pub const PROXY_MODE: &str = "mode: iptables";
 impl ClusterSettings {
     /// The value that a host records as [`crate::observation::DryRun::settings`] after it rendered manifests from these settings.
     pub fn digest(&self) -> String {
-        crate::digest::digest(self)
+        crate::primitives::digest::digest(self)
     }
 
     /// Whether the cluster must have kube-proxy. In a cluster of another tool, that is the owner's choice.

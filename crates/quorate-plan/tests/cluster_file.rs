@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 
 use quorate_plan::{
     Spec,
-    diagnostic::{Code, render},
+    primitives::diagnostic::{Code, render},
     spec::{
         BalancerSpec, BringUp, Cni, EtcdDevice, Inventory, Listed, Provider, TargetGroup, parse,
         parse_with,

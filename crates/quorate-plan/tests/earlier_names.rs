@@ -1,6 +1,6 @@
 //! Keys and values of the cluster file, and refusals, that have an earlier name too.
 
-use quorate_plan::{Acceptance, Refusal, Spec, diagnostic::Code, spec::parse};
+use quorate_plan::{Acceptance, Refusal, Spec, primitives::diagnostic::Code, spec::parse};
 
 fn read(on: &str, keys: &str) -> Result<Spec, Vec<Code>> {
     let text = format!(

@@ -6,8 +6,8 @@ use quorate_plan::{
     Change, Ensure, HostState, InfraState, Observation, Place, Plan, Reason, SecretTransfer, Stage,
     Step,
     kubeadm::{ClusterSettings, Peer},
-    lint::lint,
     observation::{Bootstrap, Cgroup, EndpointName, MachineKind},
+    plan::lint::lint,
     state,
 };
 

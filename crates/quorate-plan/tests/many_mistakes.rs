@@ -1,6 +1,6 @@
 //! A cluster file with thousands of mistakes is refused quickly, and with only as many messages as a user can read.
 
-use quorate_plan::{diagnostic::Code, spec::parse};
+use quorate_plan::{primitives::diagnostic::Code, spec::parse};
 
 const GOOD: &str =
     "apiVersion: quorate/v1\nname: demo\ncontrolPlane: { count: 3 }\nprovider: { kind: local }\n";

@@ -1,7 +1,7 @@
 //! No text makes the parser panic, and every error points into the text.
 
 use proptest::{prelude::*, test_runner::RngSeed};
-use quorate_plan::{diagnostic::render, spec::parse};
+use quorate_plan::{primitives::diagnostic::render, spec::parse};
 
 use crate::files::{LOCAL, SSH};
 

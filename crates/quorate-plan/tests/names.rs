@@ -1,7 +1,7 @@
 //! Hosts in a cluster file have the names that Kubernetes gives its nodes, and there may be as many as Kubernetes supports.
 
 use crate::files::{LOCAL, SSH, good};
-use quorate_plan::{diagnostic::Code, spec::parse};
+use quorate_plan::{primitives::diagnostic::Code, spec::parse};
 
 /// Node names as on AWS and in many other clusters, and a name in capitals as `hostname` may print it.
 #[test]

@@ -1,9 +1,9 @@
 //! `components.source: official` in the cluster file.
 
 use quorate_plan::{
-    diagnostic::{Code, Diagnostic},
     kubeadm::RuntimeSettings,
     observation::{Cgroup, MachineKind},
+    primitives::diagnostic::{Code, Diagnostic},
     spec::{self, Packages},
 };
 

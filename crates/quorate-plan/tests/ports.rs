@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use quorate_plan::{
+use quorate_plan::spec::{
+    Role,
     ports::{LOOPBACK, OPENINGS, Party, Protocol, between, needed, terraform},
-    spec::Role,
 };
 
 #[test]

@@ -1,6 +1,6 @@
 //! Values as people and their tools write them.
 
-use quorate_plan::{diagnostic::Code, spec::parse};
+use quorate_plan::{primitives::diagnostic::Code, spec::parse};
 
 const FILE: &str = "apiVersion: quorate/v1
 name: prod

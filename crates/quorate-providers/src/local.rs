@@ -14,8 +14,10 @@ use quorate_local::{Bind, Cluster, ClusterSpec, HostSpec, Local, Opening, System
 use quorate_plan::{
     InfraState, Intent, Missing, NodeName, Seen,
     observation::{Cgroup, InfraView, MachineKind, Power, Target},
-    ports::{self, Feature, Party, Protocol},
-    spec::{Cni, LocalSystem, Provider, Role},
+    spec::{
+        Cni, LocalSystem, Provider, Role,
+        ports::{self, Feature, Party, Protocol},
+    },
 };
 use tokio::sync::OnceCell;
 

@@ -34,8 +34,8 @@ use quorate_exec::{HostError, side_by_side};
 use quorate_plan::{
     NodeName,
     observation::Look,
+    protocol::wire::{Answer, Call},
     spec::EtcdDevice,
-    wire::{Answer, Call},
 };
 use tokio::{sync::Mutex, time::timeout};
 

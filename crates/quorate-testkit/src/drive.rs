@@ -1,7 +1,9 @@
 //! Executes one operator's run like the command line: observe, plan, lint, run. Start at [`apply`].
 
 use quorate_exec::{Environment, StopSignal, consider, run};
-use quorate_plan::{Event, Intent, Operator, Plan, Planning, event::Verdict, lint::lint};
+use quorate_plan::{
+    Event, Intent, Operator, Plan, Planning, plan::lint::lint, protocol::event::Verdict,
+};
 
 use crate::{
     memory::{MemoryHosts, MemoryInfra, Script, Shared},

@@ -46,7 +46,8 @@ use std::{collections::BTreeSet, fmt::Write as _, net::IpAddr, time::Duration};
 
 use quorate_exec::{HostError, Hosts as _, observe};
 use quorate_plan::{
-    Change, Claim, Fence, HostState, Intent, NodeName, Request, encryption,
+    Change, Claim, Fence, HostState, Intent, NodeName, Request,
+    control_plane::encryption,
     observation::{FileFault, HostMark, Node, Stored},
     state,
 };

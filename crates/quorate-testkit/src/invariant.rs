@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_plan::{NodeName, quorum::needed};
+use quorate_plan::{NodeName, derived::quorum::needed};
 
 use crate::World;
 

@@ -5,7 +5,7 @@ use std::{fmt::Write as _, sync::Arc};
 use quorate_plan::{
     Ensure, HostState, Plan, Planning, Step,
     assessment::{Assessment, Health},
-    event::Verdict,
+    protocol::event::Verdict,
 };
 
 use crate::{World, world::nlb::Registration};

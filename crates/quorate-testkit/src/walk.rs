@@ -7,7 +7,7 @@ use std::{
 
 use quorate_plan::{
     Change, Claim, Ensure, Fence, HostState, InfraState, Intent, NodeName, Observation, Place,
-    Plan, Request, SecretTransfer, Seen, Stage, Step, permit_infra, wire::Outcome,
+    Plan, Request, SecretTransfer, Seen, Stage, Step, permit_infra, protocol::wire::Outcome,
 };
 
 use crate::{World, fixture::operator, world::ActError};

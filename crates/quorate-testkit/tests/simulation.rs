@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_plan::{
     Goal, Intent, NodeName, Observation,
     assessment::{Health, assess},
-    event::Verdict,
+    protocol::event::Verdict,
     spec::BringUp,
 };
 use quorate_testkit::{

@@ -11,8 +11,8 @@ use quorate_bundle::{Arch, Bundle, BundleError};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
     Acceptance, Goal, Intent, Observation, Spec,
-    diagnostic::{self, Diagnostic},
     intent::BundleRef,
+    primitives::diagnostic::{self, Diagnostic},
     spec::{self, Cni, Inventory},
 };
 use quorate_providers::{Backups, Control, NodeBinaries, RestoreSource};

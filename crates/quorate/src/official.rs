@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_base::releases::OFFICIAL_ETCD;
 use quorate_bundle::KubernetesVersion;
-use quorate_plan::image::canonical;
+use quorate_plan::primitives::image::canonical;
 
 use crate::{exit::Exit, failure::Failure};
 
@@ -62,7 +62,7 @@ pub fn images(kubernetes: &str, repository: &str) -> Result<BTreeMap<String, Str
 #[cfg(test)]
 mod tests {
     use quorate_base::releases::SUPPORTED;
-    use quorate_plan::version::Version;
+    use quorate_plan::primitives::version::Version;
 
     use super::*;
 

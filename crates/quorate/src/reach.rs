@@ -15,8 +15,8 @@ use quorate_exec::{Environment, Hosts, Infra, etcd_devices, look_for};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
     Acceptance, Goal, Intent, NodeName,
+    protocol::wire::BackupOrder,
     spec::{Inventory, Machine, Provider},
-    wire::BackupOrder,
 };
 use quorate_providers::{AccessLookup, Control, Machines, Nlb, SshAccess, SshHosts, SshSettings};
 

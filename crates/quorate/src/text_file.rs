@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use quorate_plan::text::{self, Encoding};
+use quorate_plan::primitives::text::{self, Encoding};
 use zeroize::Zeroizing;
 
 use crate::{exit::Exit, failure::Failure};

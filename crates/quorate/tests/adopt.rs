@@ -20,7 +20,8 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use quorate::{console::Paint, show};
 use quorate_plan::{
-    Goal, Intent, Missing, Observation, adopted::Adopted, planner::adoption, spec::BalancerSpec,
+    Goal, Intent, Missing, Observation, control_plane::adopted::Adopted, planner::adoption,
+    spec::BalancerSpec,
 };
 use quorate_testkit::{
     World,

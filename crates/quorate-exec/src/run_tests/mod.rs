@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     Change, Claim, Ensure, Fence, Goal, HostState, InfraState, MemberId, Missing, NodeName, Place,
     Reason, Request, Sealed, SecretTransfer, Seen, Status,
-    admit::Recipient,
-    certificates::{Question, Reply},
+    control_plane::certificates::{Question, Reply},
+    guard::admit::Recipient,
     intent::BundleRef,
     observation::{
         Cgroup, EtcdView, Fencing, HostFacts, HostReport, InfraView, MachineKind, Power, Target,
     },
+    protocol::wire::{ImageQuestion, Outcome},
     spec, state,
-    wire::{ImageQuestion, Outcome},
 };
 
 use super::*;
@@ -282,8 +282,8 @@ impl Hosts for &Fake {
     async fn probe(
         &self,
         _on: &NodeName,
-        _question: quorate_plan::wire::PortQuestion,
-    ) -> Result<Vec<quorate_plan::ports::Probe>, HostError> {
+        _question: quorate_plan::protocol::wire::PortQuestion,
+    ) -> Result<Vec<quorate_plan::spec::ports::Probe>, HostError> {
         Ok(Vec::new())
     }
 

@@ -19,7 +19,7 @@ use std::{
 use quorate_backup::store::{Record, Store};
 use quorate_base::utc;
 use quorate_etcd::ClusterId;
-use quorate_plan::schedule::BackupSchedule;
+use quorate_plan::spec::schedule::BackupSchedule;
 use quorate_tls::Unusable;
 use rustls_pki_types::ServerName;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,11 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::partial::Partial;
-use crate::{clients::needed, error::ActionError, paths::Paths, shown};
+use crate::{
+    error::ActionError,
+    kubernetes::clients::needed,
+    system::{paths::Paths, shown},
+};
 
 const STORED: u8 = b'S';
 const UPLOADED: u8 = b'U';

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     NodeName,
     backup::{BackupDescription, BackupSummary, Layout, StoredMember},
-    certificates::SERVING,
-    dry_run::FILES,
+    control_plane::{certificates::SERVING, settings::API_SERVER},
+    derived::dry_run::FILES,
     observation::{HostFacts, HostReport, KubeadmConfig},
-    settings::API_SERVER,
+    primitives::version::Version,
     state::ADOPTED,
-    version::Version,
 };
 
 use super::{

@@ -8,16 +8,18 @@ use std::{
 };
 
 use quorate_backup::archive;
-use quorate_plan::{adopted::CERTIFICATES, observation::Manifest};
+use quorate_plan::{control_plane::adopted::CERTIFICATES, observation::Manifest};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::{
-    durable::{self, FILE_BYTES_MAX, FileError},
     error::ActionError,
     facts::{KUBECONFIGS, LEAVES},
-    paths::Paths,
     seal::CA_FILES,
+    system::{
+        durable::{self, FILE_BYTES_MAX, FileError},
+        paths::Paths,
+    },
 };
 
 /// Saved besides the files that flags of the control plane name.

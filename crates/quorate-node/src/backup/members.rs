@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fs::File, os::unix::fs::FileExt as _, path::Pat
 use quorate_plan::{NodeName, backup::StoredMember};
 use serde::Deserialize;
 
-use crate::durable::FileError;
+use crate::system::durable::FileError;
 
 /// The size of a page's header, of each element after it, and of a bucket's header.
 const HEADER: usize = 16;

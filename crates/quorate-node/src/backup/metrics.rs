@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use crate::{
-    durable::{self, FileError},
     facts::backups,
-    paths::Paths,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// The collector's directory in Debian's package, and the usual one elsewhere.

@@ -8,6 +8,7 @@ pub(crate) mod files;
 mod members;
 pub(crate) mod metrics;
 mod objects;
+pub(crate) mod off_host;
 mod partial;
 pub(crate) mod parts;
 pub(crate) mod programs;

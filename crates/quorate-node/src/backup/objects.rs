@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 use prost::Message;
 use quorate_etcd::{Client, KeyValue};
-use quorate_plan::{NodeName, observation::Manifest, settings::API_SERVER};
+use quorate_plan::{NodeName, control_plane::settings::API_SERVER, observation::Manifest};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -14,9 +14,9 @@ use super::{
     secrets::{self, MAGIC},
 };
 use crate::{
-    clients::flag_of,
-    durable::{self, FileError},
     error::ActionError,
+    kubernetes::clients::flag_of,
+    system::durable::{self, FileError},
 };
 
 // The used fields of Kubernetes' protobuf messages.

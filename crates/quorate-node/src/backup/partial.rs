@@ -9,8 +9,8 @@ use quorate_backup::store::{Record, Store};
 
 use super::snapshot::{Reserving, has_room_for};
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
+    system::durable::{self, FileError},
 };
 
 /// It is removed unless [`Partial::add`] succeeds.

@@ -8,19 +8,21 @@ use std::{
 };
 
 use quorate_etcd::Client;
-use quorate_plan::{image::with_etcdutl, version::Version};
+use quorate_plan::primitives::{image::with_etcdutl, version::Version};
 use tokio::time::{Instant, sleep};
 
 use super::running;
 use crate::{
-    clients,
-    command::{self, Command, TOOL_WITHIN, Tools},
-    containers::copy_programs,
-    durable::FileError,
     error::ActionError,
     facts,
-    paths::Paths,
-    pull::pull,
+    images::pull::pull,
+    kubernetes::clients,
+    runtime::containers::copy_programs,
+    system::{
+        command::{self, Command, TOOL_WITHIN, Tools},
+        durable::FileError,
+        paths::Paths,
+    },
     utc,
 };
 
@@ -46,7 +48,7 @@ impl<'a> EtcdPrograms<'a> {
     ) -> Result<Self, ActionError> {
         copy_programs(
             tools,
-            &quorate_plan::image::canonical(image),
+            &quorate_plan::primitives::image::canonical(image),
             &NAMES,
             folder,
         )

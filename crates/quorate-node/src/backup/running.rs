@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use crate::{beneath, durable::FileError, paths::Paths, process::Process};
+use crate::system::{beneath, durable::FileError, paths::Paths, process::Process};
 
 /// Copies those of these programs that the container has into a folder. `false`: no etcd runs on this database.
 pub(super) fn copy_programs(

@@ -12,9 +12,11 @@ use quorate_etcd::Client;
 use quorate_plan::{
     ClusterName,
     observation::HostMark,
-    ports::BACKUP_COPY,
-    s3_url::S3Url,
-    schedule::{BackupSchedule, ScheduledBackups},
+    spec::{
+        ports::BACKUP_COPY,
+        s3_url::S3Url,
+        schedule::{BackupSchedule, ScheduledBackups},
+    },
 };
 
 use super::{
@@ -25,12 +27,15 @@ use super::{
     turn::{self, Turn},
 };
 use crate::{
-    clients,
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, backups},
-    paths::Paths,
-    shown, utc,
+    kubernetes::clients,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
+    utc,
 };
 
 pub(super) fn store(paths: &Paths, cluster: &ClusterName) -> Store {

@@ -14,7 +14,7 @@ use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::{objects::Objects, programs::DATABASE_WITHIN};
-use crate::{error::ActionError, shown};
+use crate::{error::ActionError, system::shown};
 
 /// How many Secrets are tried. Clusters may have single Secrets whose key is long gone.
 const SAMPLE: u32 = 16;
@@ -188,7 +188,7 @@ mod tests {
             assert_eq!(opened(&stored, &keys[..2]), SecretsCheck::Unreadable);
             assert_eq!(opened(&stored[..30], &keys), SecretsCheck::Unreadable);
         }
-        assert!(SecretsCheck::Unreadable.require_readable("").is_err());
+        assert!(require_readable(SecretsCheck::Unreadable, "").is_err());
     }
 
     #[test]

@@ -15,10 +15,12 @@ use quorate_plan::{
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, Disk},
-    paths::Paths,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// Maximum time until the first byte of etcd's snapshot, and between two parts of it.

@@ -27,13 +27,16 @@ use super::{
     secrets, snapshot,
 };
 use crate::{
-    clients,
-    command::{Command, Tools},
-    durable::{self, FileError},
     error::ActionError,
     facts,
-    paths::Paths,
-    removal, utc,
+    kubernetes::clients,
+    system::{
+        command::{Command, Tools},
+        durable::{self, FileError},
+        paths::Paths,
+        removal,
+    },
+    utc,
 };
 
 pub(super) const QUORUM_WITHIN: Duration = Duration::from_secs(15);

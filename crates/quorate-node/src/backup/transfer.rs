@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_backup::archive;
-use quorate_plan::wire::{BackupLine, BackupOrder, BackupSource};
+use quorate_plan::protocol::wire::{BackupLine, BackupOrder, BackupSource};
 
 use super::{
     parts::Parts,
@@ -16,10 +16,12 @@ use super::{
     take::{Origin, Taken, WorkFolder},
 };
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
-    paths::Paths,
-    removal, shown,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        removal, shown,
+    },
 };
 
 /// The folder with the extracted backup of a restore, until its data is staged.

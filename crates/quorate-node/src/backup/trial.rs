@@ -13,7 +13,11 @@ use super::{
     secrets,
     take::{WorkFolder, count_keys},
 };
-use crate::{command::Tools, error::ActionError, facts, paths::Paths};
+use crate::{
+    error::ActionError,
+    facts,
+    system::{command::Tools, paths::Paths},
+};
 
 /// Extracts a decrypted archive below `work`, serves its snapshot with its own certificates and the `etcd` and `etcdutl` in `programs`, and compares
 /// revision and number of keys with its description. The extracted files are removed afterwards. Without `programs`, `work` is the root of a

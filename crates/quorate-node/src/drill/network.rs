@@ -8,12 +8,16 @@ use quorate_plan::{
     Spec,
     drill::{Injection, Traffic},
     observation::HostFacts,
-    ports::BALANCER_ON_CONTROL_PLANE,
+    spec::ports::BALANCER_ON_CONTROL_PLANE,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{run, units, verify};
-use crate::{command::Tools, error::ActionError, packets, paths::Paths, resolve, shared_address};
+use crate::{
+    error::ActionError,
+    network::{packets, shared_address},
+    system::{command::Tools, paths::Paths, resolve},
+};
 
 const TABLE: &str = "quorate-drill";
 

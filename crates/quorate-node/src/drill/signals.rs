@@ -10,7 +10,11 @@ use quorate_plan::{drill::Program, observation::Manifest};
 use serde::{Deserialize, Serialize};
 
 use super::{units, verify};
-use crate::{clients, error::ActionError, paths::Paths, process::Process};
+use crate::{
+    error::ActionError,
+    kubernetes::clients,
+    system::{paths::Paths, process::Process},
+};
 
 /// A process. Its start time tells it from a later one with the same ID.
 #[derive(Serialize, Deserialize)]

@@ -10,10 +10,12 @@ use quorate_etcd::{Alarm, AlarmKind};
 
 use super::{SHOWS_WITHIN, run, signals::Victim, verify};
 use crate::{
-    clients,
-    durable::{self, FileError},
     error::ActionError,
-    paths::Paths,
+    kubernetes::clients,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 const LAYER: &str = "full-disk";

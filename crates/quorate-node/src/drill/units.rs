@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{run, verify};
-use crate::{durable, error::ActionError, paths::Paths};
+use crate::{
+    error::ActionError,
+    system::{durable, paths::Paths},
+};
 
 pub(super) const TIMER: &str = "quorate-drill-revert.timer";
 pub(super) const LOAD: &str = "quorate-drill-load.service";

@@ -7,12 +7,14 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use quorate_plan::{Permit, ports::BALANCER_ON_CONTROL_PLANE, state};
+use quorate_plan::{Permit, spec::ports::BALANCER_ON_CONTROL_PLANE, state};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    command::Command, durable, error::ActionError, facts::system::TESTED_ADDRESS, interfaces,
-    probes::responds,
+    error::ActionError,
+    facts::system::TESTED_ADDRESS,
+    network::{interfaces, probes::responds},
+    system::{command::Command, durable},
 };
 
 /// After this time, the kernel removes the address of an action that was killed.

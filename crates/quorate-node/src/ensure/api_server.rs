@@ -13,16 +13,19 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate_plan::settings::API_SERVER;
+use quorate_plan::control_plane::settings::API_SERVER;
 use tokio::{net::TcpStream, time::sleep};
 
 use super::{ANSWER_WITHIN, Work, apiserver, own_api};
 use crate::{
-    clients,
-    command::{Command, Tools},
-    containers,
     error::ActionError,
-    shown, utc,
+    kubernetes::clients,
+    runtime::containers,
+    system::{
+        command::{Command, Tools},
+        shown,
+    },
+    utc,
 };
 
 /// The nftables table that holds requests back.

@@ -15,14 +15,16 @@ use quorate_plan::{
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    archive_dir::ArchiveDir,
-    durable::{self, FileError},
     error::ActionError,
     facts,
-    kubeadm::{Extra, Kubeadm},
-    paths::Paths,
-    removal,
+    kubernetes::kubeadm::{Extra, Kubeadm},
     seal::{CA_FILES, CaSet},
+    system::{
+        archive_dir::ArchiveDir,
+        durable::{self, FileError},
+        paths::Paths,
+        removal,
+    },
 };
 
 /// The staging folder. It is on the file system on which the set will be.

@@ -19,12 +19,14 @@ use quorate_plan::{
 use super::{ANSWER_WITHIN, Act, Work, config_map, own_api};
 use crate::{
     backup::snapshot::{has_room_for, save, sum_of_first},
-    clients,
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, CONVERSION_BACKUP, NOTE, kept},
-    paths::Paths,
-    removal,
+    kubernetes::clients,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        removal,
+    },
 };
 
 /// The files and folders to back up, if they exist.

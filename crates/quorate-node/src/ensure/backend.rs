@@ -8,13 +8,14 @@ use zeroize::Zeroizing;
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    command::Command,
-    durable::{self, FileError},
     error::ActionError,
     facts::certificate_digest,
-    paths::BALANCER_CA,
-    paths::Paths,
     seal::ClusterCa,
+    system::{
+        command::Command,
+        durable::{self, FileError},
+        paths::{BALANCER_CA, Paths},
+    },
 };
 
 impl Act for state::Backend {

@@ -8,11 +8,13 @@ use serde_json::Value;
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work};
 use crate::{
-    balancer::{self, Status},
-    command::Command,
-    durable::{self, FileError},
     error::ActionError,
-    paths::Paths,
+    network::balancer::{self, Status},
+    system::{
+        command::Command,
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// Time for open connections to end by themselves, as long as some still do.
@@ -109,7 +111,7 @@ async fn another_serves(
             let seen: Vec<String> = others()
                 .map(|other| format!("{} is {}", other.name, other.state))
                 .collect();
-            Err(crate::shown::line(&seen.join(", ")))
+            Err(crate::system::shown::line(&seen.join(", ")))
         },
     )
     .await
@@ -172,7 +174,7 @@ async fn connections_end(work: &Work<'_>, backend: &NodeName, within: Duration) 
 mod tests {
     use super::*;
     use crate::{
-        balancer::tests::{STATUS, answering},
+        network::balancer::tests::{STATUS, answering},
         testing,
     };
 

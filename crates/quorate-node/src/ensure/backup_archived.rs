@@ -1,7 +1,7 @@
 //! Ensures that the backup of a conversion is archived. The next conversion starts with a new backup.
 
 use super::{Act, Work};
-use crate::{archive_dir::ArchiveDir, error::ActionError, facts::CONVERSION_BACKUP};
+use crate::{error::ActionError, facts::CONVERSION_BACKUP, system::archive_dir::ArchiveDir};
 use quorate_plan::{Permit, state};
 
 impl Act for state::BackupArchived {

@@ -3,10 +3,10 @@
 
 use super::{Act, Work};
 use crate::{
-    durable,
+    backup::off_host,
     error::ActionError,
     facts::{self, RECEIPT, kept},
-    off_host,
+    system::durable,
 };
 use quorate_plan::{Permit, state};
 

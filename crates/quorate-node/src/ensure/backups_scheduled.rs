@@ -1,16 +1,15 @@
 //! Ensures that a systemd timer takes backups on this host, and takes the first one. Stored backups are never deleted here.
 
-use quorate_plan::{Permit, schedule::ScheduledBackups, state};
+use quorate_plan::{Permit, spec::schedule::ScheduledBackups, state};
 
 use super::{Act, Work, load_balancer};
 use crate::{
-    command::Command,
-    durable,
     error::ActionError,
     facts::{
         self,
         backups::{FAILURE, SCHEDULE, SERVICE, TIMER},
     },
+    system::{command::Command, durable},
 };
 
 impl Act for state::BackupsScheduled {
@@ -20,7 +19,7 @@ impl Act for state::BackupsScheduled {
         };
         let (paths, binary) = (work.paths, &self.binary);
         load_balancer::check(&paths.binaries().join(format!("quorate-{binary}")), binary)?;
-        let program = crate::binary::install(paths, binary)?;
+        let program = crate::programs::binary::install(paths, binary)?;
         let head = "# Written by Quorate; changes are overwritten.\n[Unit]\nDescription=Verified backup of the Kubernetes control plane\n";
         // `User` sets HOME, where AWS's profiles are. The time limit is an hour for the turn, and two for the backup.
         let service = format!(

@@ -6,7 +6,11 @@ use std::collections::BTreeSet;
 use quorate_plan::{NodeName, Permit, Refusal, observation::Bootstrap, state};
 
 use super::{Act, Work, required, reset::archive_member};
-use crate::{archive_dir::ArchiveDir, durable, error::ActionError, facts, paths::Paths};
+use crate::{
+    error::ActionError,
+    facts,
+    system::{archive_dir::ArchiveDir, durable, paths::Paths},
+};
 
 impl Act for state::BootstrapArchived {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use quorate_etcd::Member;
-use quorate_plan::{Permit, observation::Bootstrap, quorum::needed, state};
+use quorate_plan::{Permit, derived::quorum::needed, observation::Bootstrap, state};
 
 use super::{ANSWER_WITHIN, Act, Work};
-use crate::{clients, durable, error::ActionError, facts};
+use crate::{error::ActionError, facts, kubernetes::clients, system::durable};
 
 impl Act for state::BootstrapFinished {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

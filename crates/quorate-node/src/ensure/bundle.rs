@@ -9,10 +9,12 @@ use nix::unistd::syncfs;
 
 use super::{Act, Work};
 use crate::{
-    bundle::{self, Manifest},
-    durable::{self, FileError},
     error::ActionError,
-    paths::Paths,
+    programs::bundle::{self, Manifest},
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 impl Act for state::Bundle {
@@ -52,7 +54,7 @@ fn place(paths: &Paths, id: &str) -> Result<(), ActionError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{bundle::tests::write, testing};
+    use crate::{programs::bundle::tests::write, testing};
 
     #[test]
     fn a_whole_bundle_gets_its_name() {

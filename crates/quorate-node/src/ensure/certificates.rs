@@ -17,13 +17,15 @@ use quorate_plan::{
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, LEAVES},
-    kubeadm::{Extra, Kubeadm},
-    paths::Paths,
-    removal,
+    kubernetes::kubeadm::{Extra, Kubeadm},
     seal::CA_FILES,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        removal,
+    },
     utc,
 };
 
@@ -239,7 +241,7 @@ fn points_right(path: &Path, name: &str, settings: &ClusterSettings) -> Result<b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{kubeadm::tests::settings, testing};
+    use crate::{kubernetes::kubeadm::tests::settings, testing};
 
     #[test]
     fn a_certificate_holds_while_it_is_valid_for_every_name() {

@@ -5,7 +5,12 @@ use quorate_plan::{Permit, state};
 use super::{
     ANSWER_WITHIN, Act, Work, certificates_renewed::restart, own_api, serving_certificate,
 };
-use crate::{clients, durable, error::ActionError, external_ca, facts, shown};
+use crate::{
+    error::ActionError,
+    external_ca, facts,
+    kubernetes::clients,
+    system::{durable, shown},
+};
 
 impl Act for state::CertificatesInstalled {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

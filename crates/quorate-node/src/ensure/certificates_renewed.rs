@@ -14,21 +14,27 @@ use nix::{
     unistd::Pid,
 };
 use quorate_plan::{
-    Permit, adopted::api_versions::WRITTEN, kube_vip, kubeadm::Peer, state, version::Version,
+    Permit,
+    control_plane::{adopted::api_versions::WRITTEN, kube_vip},
+    kubeadm::Peer,
+    primitives::version::Version,
+    state,
 };
 use serde_json::Value;
 
 use super::{Act, TOOL_WITHIN, Work, own_api, upgrade::merge};
 use crate::{
-    archive_dir::ArchiveDir,
-    command::Command,
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, LEAVES},
-    paths::Paths,
-    removal,
     seal::CA_FILES,
-    shown, utc,
+    system::{
+        archive_dir::ArchiveDir,
+        command::Command,
+        durable::{self, FileError},
+        paths::Paths,
+        removal, shown,
+    },
+    utc,
 };
 
 /// Kubeconfigs with a certificate that kubeadm renews.
@@ -238,7 +244,7 @@ async fn config(work: &Work<'_>, node: &Peer) -> String {
             "apiVersion: {WRITTEN}\nkind: ClusterConfiguration\nkubernetesVersion: v{version}\n"
         )
     });
-    crate::kubeadm::for_version(format!("{of_node}---\n{of_cluster}"), &version)
+    crate::kubernetes::kubeadm::for_version(format!("{of_node}---\n{of_cluster}"), &version)
 }
 
 async fn cluster_configuration(work: &Work<'_>) -> Result<String, ActionError> {

@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 
 use super::{ANSWER_WITHIN, Act, Work, apiserver, authority, network_pods, note};
 use crate::{
-    clients,
-    clients::present,
-    durable,
-    durable::FileError,
     error::ActionError,
-    kubeadm::{Extra, Kubeadm, Private},
-    token::{self, Token},
+    kubernetes::{
+        clients::{self, present},
+        kubeadm::{Extra, Kubeadm, Private},
+        token::{self, Token},
+    },
+    system::durable::{self, FileError},
 };
 
 /// The group of admin.conf, and the name of the rule that makes it an administrator.

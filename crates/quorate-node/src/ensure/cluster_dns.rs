@@ -8,7 +8,7 @@ use super::{ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, network_
 use crate::{
     error::ActionError,
     facts,
-    kubeadm::{Extra, Kubeadm},
+    kubernetes::kubeadm::{Extra, Kubeadm},
 };
 
 impl Act for state::ClusterDns {

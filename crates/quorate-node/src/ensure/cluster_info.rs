@@ -2,7 +2,7 @@
 //! kube-proxy.
 
 use super::{Act, Work, config_map::edit, own_api};
-use crate::{error::ActionError, facts, servers, shown};
+use crate::{error::ActionError, facts, kubernetes::servers, system::shown};
 use quorate_plan::{Permit, state};
 
 impl Act for state::ClusterInfo {

@@ -16,18 +16,19 @@ use quorate_plan::{
 };
 
 use super::{Act, TOOL_WITHIN, Work, official, packages, sync};
-use crate::containerd::CONTAINERD_CONFIG;
+use crate::runtime::containerd::CONTAINERD_CONFIG;
 use crate::{
-    bundle::{BundleFile, Manifest, Role},
-    command,
-    command::Command,
-    containerd::{
-        CONTAINERD_DROP_IN, containerd_config, containerd_unit, hard_limit, set_up_containerd,
-    },
-    durable::{self, FileError},
     error::ActionError,
     facts::{Installed, InstalledFile},
-    paths::Paths,
+    programs::bundle::{BundleFile, Manifest, Role},
+    runtime::containerd::{
+        CONTAINERD_DROP_IN, containerd_config, containerd_unit, hard_limit, set_up_containerd,
+    },
+    system::{
+        command::{self, Command},
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// Programs that no package contains: the bundle's plugin for the pod network, and etcd's tools.
@@ -264,8 +265,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        bundle::tests::write,
-        containerd::{packaged_config, tests::runtime},
+        programs::bundle::tests::write,
+        runtime::containerd::{packaged_config, tests::runtime},
         testing,
     };
 

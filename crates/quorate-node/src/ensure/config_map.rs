@@ -4,7 +4,7 @@ use quorate_kube::{Client, PatchKind, Reason};
 use serde_json::{Value, json};
 
 use super::{ANSWER_WITHIN, Attempt, Work};
-use crate::{clients, error::ActionError};
+use crate::{error::ActionError, kubernetes::clients};
 
 /// The API path of a ConfigMap.
 pub(super) fn path(namespace: &str, name: &str) -> String {

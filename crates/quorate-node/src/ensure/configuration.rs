@@ -12,9 +12,12 @@ use super::{
     note, own_api,
 };
 use crate::{
-    clients, durable,
     error::ActionError,
-    kubeadm::{Extra, Kubeadm},
+    kubernetes::{
+        clients,
+        kubeadm::{Extra, Kubeadm},
+    },
+    system::durable,
 };
 
 const NAMESPACE: &str = "kube-system";

@@ -1,12 +1,12 @@
 //! Ensures that the static pod manifests of API server, controller manager and scheduler exist, as kubeadm renders them.
 
-use quorate_plan::{Permit, inheritance::KUBELET, state};
+use quorate_plan::{Permit, control_plane::inheritance::KUBELET, state};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    durable,
     error::ActionError,
-    kubeadm::{Extra, Kubeadm},
+    kubernetes::kubeadm::{Extra, Kubeadm},
+    system::durable,
 };
 
 /// The order in which they are written. The other two wait for the API server anyway.
@@ -23,10 +23,10 @@ impl Act for state::ControlPlane {
         let extra = Extra::default();
         let kubeadm = Kubeadm::new(work.paths, work.tools, settings, node, &extra, TOOL_WITHIN)?;
         let manifests = kubeadm.manifests(&["control-plane", "all"]).await?;
-        crate::settings::write_files(work.paths, &settings.extra)?;
+        crate::kubernetes::settings::write_files(work.paths, &settings.extra)?;
         // The kubelet's arguments are among them, because other nodes inherit from one that has an API server.
         let names = [COMPONENTS.as_slice(), &[KUBELET]].concat();
-        crate::settings::record(work.paths, &settings.extra, &names)?;
+        crate::kubernetes::settings::record(work.paths, &settings.extra, &names)?;
         super::kube_vip::install(work.paths, settings, node)?;
         for name in COMPONENTS {
             let text = manifests.get(name).ok_or_else(|| rendered_nothing(name))?;

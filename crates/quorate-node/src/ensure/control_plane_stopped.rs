@@ -4,7 +4,12 @@
 use quorate_plan::{Permit, state};
 
 use super::{Act, Work, required};
-use crate::{archive_dir::ArchiveDir, containers, error::ActionError, facts, shown};
+use crate::{
+    error::ActionError,
+    facts,
+    runtime::containers,
+    system::{archive_dir::ArchiveDir, shown},
+};
 
 /// The order in which they stop. The API server is first, so that it accepts no requests while the others give up their leader election leases.
 const COMPONENTS: [(&str, u16); 3] = [

@@ -8,7 +8,7 @@ use quorate_plan::observation::Manifest;
 use serde_json::Value;
 
 use super::{ANSWER_WITHIN, TOOL_WITHIN, Work};
-use crate::{error::ActionError, facts, shown};
+use crate::{error::ActionError, facts, system::shown};
 
 const COMPONENTS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 

@@ -6,9 +6,10 @@ use quorate_plan::{HostState, Missing, Permit, Refusal, state};
 use super::{ANSWER_WITHIN, Act, Work, api_server, required};
 use crate::{
     backup::snapshot,
-    clients, durable,
     error::ActionError,
     facts::{self, maintenance::COMPLETED},
+    kubernetes::clients,
+    system::durable,
 };
 
 impl Act for state::Defragmented {

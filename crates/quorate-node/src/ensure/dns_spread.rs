@@ -10,10 +10,10 @@ use super::{
     ANSWER_WITHIN, Act, Work, drained::is_ready, network_pods, own_api, upgrade::addons::unfinished,
 };
 use crate::{
-    clients::present,
     error::ActionError,
     facts::{self, DnsPods, LISTS_WITHIN, list},
-    shown,
+    kubernetes::clients::present,
+    system::shown,
 };
 
 /// The pause between two lists of all nodes.

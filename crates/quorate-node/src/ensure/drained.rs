@@ -13,7 +13,7 @@ use crate::{
     error::ActionError,
     facts::{DRAINED, LISTS_WITHIN},
     fence::Fences,
-    shown,
+    system::shown,
 };
 
 /// The value of the annotation if the node accepted no pods before it was drained. It stays cordoned then.

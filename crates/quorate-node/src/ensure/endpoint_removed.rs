@@ -5,7 +5,12 @@ use quorate_plan::{Permit, state};
 use std::net::IpAddr;
 
 use super::{ANSWER_WITHIN, Act, Work, own_api};
-use crate::{clients, clients::flag_of, error::ActionError, facts, shown};
+use crate::{
+    error::ActionError,
+    facts,
+    kubernetes::clients::{self, flag_of},
+    system::shown,
+};
 
 /// The default etcd prefix of an API server.
 const ETCD_PREFIX: &str = "/registry";

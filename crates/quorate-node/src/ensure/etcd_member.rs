@@ -14,13 +14,17 @@ use super::{
     ANSWER_WITHIN, Act, TOOL_WITHIN, Work, control_plane::rendered_nothing, first_start, required,
 };
 use crate::{
-    clients,
-    durable::{self, FileError},
     error::ActionError,
     facts,
-    kubeadm::{Extra, Kubeadm, with_flag},
-    paths::Paths,
-    shown,
+    kubernetes::{
+        clients,
+        kubeadm::{Extra, Kubeadm, with_flag},
+    },
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
 };
 
 impl Act for state::EtcdMember {
@@ -63,7 +67,7 @@ pub(super) async fn render(
     let text = rendered
         .get("etcd")
         .ok_or_else(|| rendered_nothing("etcd"))?;
-    crate::settings::record(work.paths, &settings.extra, &["etcd"])?;
+    crate::kubernetes::settings::record(work.paths, &settings.extra, &["etcd"])?;
     let text = with_flag(text, "initial-cluster", cluster);
     Ok(with_flag(&text, "initial-cluster-state", state))
 }

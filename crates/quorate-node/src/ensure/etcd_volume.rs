@@ -17,15 +17,17 @@ use quorate_plan::{
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    archive_dir::ArchiveDir,
-    command::Command,
-    durable::{self, FileError},
     error::ActionError,
     facts::{
         self,
         etcd_volume::{DATA, KIND, LABEL, MARK, NOTE, Note, TOP, UNITS, lasting, signatures, view},
     },
-    paths::Paths,
+    system::{
+        archive_dir::ArchiveDir,
+        command::Command,
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// Time to create a file system. The kernel writes its tables later, so it takes a second.

@@ -11,9 +11,9 @@ use quorate_plan::{Claim, NodeName, Observation, Seen, observation::Look};
 
 use super::*;
 use crate::{
-    command::Tools,
     ensure::Progress,
     seal::Identity,
+    system::command::Tools,
     testing::{self, Machine},
 };
 

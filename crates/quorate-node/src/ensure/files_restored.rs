@@ -11,12 +11,14 @@ use quorate_plan::{
 
 use super::{Act, TOOL_WITHIN, Work, certificates, control_plane::rendered_nothing, guarded};
 use crate::{
-    archive_dir::ArchiveDir,
-    clients, durable,
     error::ActionError,
     facts::{KUBECONFIGS, LEAVES},
-    kubeadm::{Extra, Kubeadm},
-    settings,
+    kubernetes::{
+        clients,
+        kubeadm::{Extra, Kubeadm},
+        settings,
+    },
+    system::{archive_dir::ArchiveDir, durable},
 };
 
 impl Act for state::FilesRestored {

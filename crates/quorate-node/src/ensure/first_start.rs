@@ -13,19 +13,21 @@ use std::{
 };
 
 use quorate_plan::{
-    image::{canonical, minor_version},
     observation::Manifest,
+    primitives::image::{canonical, minor_version},
 };
 use tokio::time::sleep;
 
 use super::{NEWS_AFTER, NEWS_EVERY, Work};
 use crate::{
-    bundle::{self, Role},
-    command::{Command, Tools},
-    containers::copy_programs,
-    durable,
     error::ActionError,
-    facts, removal, shown,
+    facts,
+    programs::bundle::{self, Role},
+    runtime::containers::copy_programs,
+    system::{
+        command::{Command, Tools},
+        durable, removal, shown,
+    },
 };
 
 /// Maximum time for the transfer: etcd's largest database, 8 GiB, at 1 MiB/s. The kubelet would restart an etcd that takes longer than four minutes,

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::{ANSWER_WITHIN, Act, Work, drained, note, own_api};
 use crate::{
-    clients::present,
     error::ActionError,
     facts::{self, LISTS_WITHIN, list},
-    shown,
+    kubernetes::clients::present,
+    system::shown,
 };
 
 pub(super) const DAEMON_SET: &str =

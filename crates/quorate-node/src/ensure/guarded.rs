@@ -8,12 +8,10 @@ use quorate_plan::{MemberId, Permit, observation::MemberMark, state};
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work};
 use crate::{
-    clients,
-    clients::flag_of,
-    command::Command,
-    durable,
     error::ActionError,
     facts::{self, broken_files::GUARD},
+    kubernetes::clients::{self, flag_of},
+    system::{command::Command, durable},
 };
 
 impl Act for state::Guarded {

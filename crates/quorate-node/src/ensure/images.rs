@@ -8,11 +8,11 @@ use quorate_plan::{NodeName, Permit, state};
 
 use super::{Act, TOOL_WITHIN, Work, sync};
 use crate::{
-    bundle::{BundleFile, Manifest, Role},
-    command::Command,
     error::ActionError,
     facts::{CONTAINERD, PINNED, list_images},
-    pull, shown,
+    images::pull,
+    programs::bundle::{BundleFile, Manifest, Role},
+    system::{command::Command, shown},
 };
 
 /// Number of archives to import at the same time. The disk limits the speed of unpacking. A second import uses the pauses of the first.

@@ -2,7 +2,7 @@
 //! own unit does nothing without a configuration.
 
 use super::{Act, Work, packages};
-use crate::{command::installed, error::ActionError};
+use crate::{error::ActionError, system::command::installed};
 use quorate_plan::{Permit, state};
 
 impl Act for state::Keepalived {

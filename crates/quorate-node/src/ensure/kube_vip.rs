@@ -7,18 +7,17 @@ use nix::{
     unistd::Pid,
 };
 use quorate_plan::{
-    kube_vip::NAME,
+    control_plane::kube_vip::NAME,
     kubeadm::{ClusterSettings, Peer},
 };
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{APISERVER_PORT, Work, upgrade::merge};
 use crate::{
-    durable,
     error::ActionError,
     facts::kube_vip::{self, OWN_INTERFACE},
-    interfaces,
-    paths::Paths,
+    network::interfaces,
+    system::{durable, paths::Paths},
 };
 
 /// Longer than kube-vip's default lease.

@@ -11,7 +11,11 @@ use quorate_plan::{
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work};
 use crate::{
-    clients, command::Command, error::ActionError, facts, paths::Paths, servers, shown, utc,
+    error::ActionError,
+    facts,
+    kubernetes::{clients, servers},
+    system::{command::Command, paths::Paths, shown},
+    utc,
 };
 
 impl Act for state::Kubeconfigs {

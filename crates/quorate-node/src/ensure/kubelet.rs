@@ -14,14 +14,17 @@ use zeroize::Zeroizing;
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, certificates::issued_here, node_api};
 use crate::{
-    command::Command,
-    containers,
-    durable::{self, FileError},
     error::ActionError,
     facts::{broken_files::KUBELET_CERTIFICATE as CURRENT, usable},
-    kubeadm::{Extra, Kubeadm},
-    paths::Paths,
-    shown, utc,
+    kubernetes::kubeadm::{Extra, Kubeadm},
+    runtime::containers,
+    system::{
+        command::Command,
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
+    utc,
 };
 
 /// Time limit for a sign of life.

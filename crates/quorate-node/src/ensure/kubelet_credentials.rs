@@ -8,16 +8,17 @@ use zeroize::Zeroizing;
 
 use super::{Act, TOOL_WITHIN, Work, authority, cluster_config::with_server, kubelet};
 use crate::{
-    archive_dir::ArchiveDir,
-    clients, durable,
     error::ActionError,
     facts::{
         self,
         broken_files::{BOOTSTRAP_KUBECONFIG, KUBELET_CERTIFICATE},
     },
-    kubeadm::{Extra, Kubeadm, Private},
+    kubernetes::{
+        clients,
+        kubeadm::{Extra, Kubeadm, Private},
+    },
     seal::JoinToken,
-    shown,
+    system::{archive_dir::ArchiveDir, durable, shown},
 };
 
 const KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";

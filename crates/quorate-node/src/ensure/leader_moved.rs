@@ -11,7 +11,7 @@ use super::{
     members::{agreed, judge},
     required, write_hold,
 };
-use crate::{clients, error::ActionError, shown};
+use crate::{error::ActionError, kubernetes::clients, system::shown};
 
 impl Act for state::LeaderMoved {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {

@@ -8,7 +8,7 @@ use super::{
     members::{agreed, by_peer_url, judge},
     required,
 };
-use crate::{clients, error::ActionError};
+use crate::{error::ActionError, kubernetes::clients};
 
 impl Act for state::Learner {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {

@@ -9,13 +9,15 @@ use serde_json::{Value, json};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    bundle::{digest_of, is_id},
-    command::{Command, Tools},
-    durable::{self, FileError},
     error::ActionError,
     facts::{binary_of_unit, usable},
-    paths::Paths,
-    shown,
+    programs::bundle::{digest_of, is_id},
+    system::{
+        command::{Command, Tools},
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
 };
 
 const UNIT: &str = "quorate-lb.service";
@@ -27,7 +29,7 @@ impl Act for state::LoadBalancer {
         let program = work.paths.binaries().join(format!("quorate-{binary}"));
         check(&program, binary)?;
         let configured = configure(work.paths, listen)?;
-        let runs = crate::binary::install(work.paths, binary)?;
+        let runs = crate::programs::binary::install(work.paths, binary)?;
         let text = unit(work.tools, &program, binary, &runs).await?;
         let renewed = durable::write_if_different(&work.paths.unit(UNIT), text.as_bytes(), 0o644)?;
         let systemctl = |args: &[&str]| {

@@ -5,7 +5,11 @@ use std::time::Duration;
 use quorate_plan::{Goal, Permit, intent::HostCommand, state};
 
 use super::{Act, TOOL_WITHIN, Work, required};
-use crate::{command::Command, durable, error::ActionError, facts::maintenance::COMPLETED};
+use crate::{
+    error::ActionError,
+    facts::maintenance::COMPLETED,
+    system::{command::Command, durable},
+};
 
 const UNIT: &str = "quorate-maintenance";
 

@@ -5,10 +5,10 @@ use quorate_plan::{Permit, observation::DryRun, state};
 
 use super::{Act, TOOL_WITHIN, Work, control_plane::rendered_nothing};
 use crate::{
-    durable,
     error::ActionError,
     facts,
-    kubeadm::{Extra, Kubeadm},
+    kubernetes::kubeadm::{Extra, Kubeadm},
+    system::durable,
 };
 
 /// All static pods of a control-plane node.
@@ -29,7 +29,7 @@ impl Act for state::ManifestsRendered {
         rendered.extend(kubeadm.manifests(&["etcd", "local"]).await?);
         super::kube_vip::render(work.paths, settings, node)?;
         // Their digests are compared too.
-        crate::settings::write_files(work.paths, &settings.extra)?;
+        crate::kubernetes::settings::write_files(work.paths, &settings.extra)?;
         let mut dry_run = DryRun {
             settings: settings.digest(),
             manifests: [].into(),

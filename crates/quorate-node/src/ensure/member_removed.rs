@@ -13,7 +13,7 @@ use super::{
     members::{agreed, judge},
     required,
 };
-use crate::{clients, error::ActionError};
+use crate::{error::ActionError, kubernetes::clients};
 
 impl Act for state::MemberRemoved {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {

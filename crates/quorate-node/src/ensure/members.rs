@@ -4,7 +4,7 @@
 use quorate_etcd::{Client, EtcdError, Member};
 
 use super::{ANSWER_WITHIN, Attempt};
-use crate::{error::ActionError, shown};
+use crate::{error::ActionError, system::shown};
 
 /// The current member list, as confirmed by a quorum.
 pub(super) async fn agreed(client: &Client) -> Result<Vec<Member>, Attempt> {

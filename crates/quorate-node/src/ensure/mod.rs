@@ -91,22 +91,24 @@ use std::{
 use quorate_base::timeouts::scaled;
 use quorate_kube::{Client, FieldManager, PatchKind};
 use quorate_plan::{
-    Admitted, Claim, HostState, NodeName, Observation, Sealed, change::Permit, kubeadm::Peer,
-    observation::Receipt, refusal::Refusal,
+    Admitted, Claim, HostState, NodeName, Observation, Sealed, control_plane::change::Permit,
+    kubeadm::Peer, observation::Receipt, refusal::Refusal,
 };
 use serde_json::json;
 use tokio::{sync::mpsc::UnboundedSender, time::sleep};
 
 use crate::{
-    clients,
-    command::{Command, Tools},
     error::ActionError,
-    paths::Paths,
+    kubernetes::clients,
     seal::Identity,
-    shown,
+    system::{
+        command::{Command, Tools},
+        paths::Paths,
+        shown,
+    },
 };
 
-use crate::command::TOOL_WITHIN;
+use crate::system::command::TOOL_WITHIN;
 
 /// The interval at which a condition is checked during a wait. It is long enough to cost nothing, and short compared with the wait.
 const POLL: Duration = Duration::from_millis(100);

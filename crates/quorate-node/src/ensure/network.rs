@@ -10,12 +10,14 @@ use serde_json::Value;
 
 use super::{ANSWER_WITHIN, Act, Work, flannel_addresses, network_pods, note, own_api};
 use crate::{
-    bundle::{Manifest, Role},
-    clients::present,
-    durable::{self, FileError},
     error::ActionError,
     facts::Installed,
-    shown,
+    kubernetes::clients::present,
+    programs::bundle::{Manifest, Role},
+    system::{
+        durable::{self, FileError},
+        shown,
+    },
 };
 
 /// The bundle's addon for Flannel.

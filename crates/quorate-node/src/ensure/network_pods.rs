@@ -12,10 +12,11 @@ use super::{
     node_api, own_node, pod_subnet,
 };
 use crate::{
-    clients::present,
     error::ActionError,
     facts::{self, LISTS_WITHIN, list},
-    shown, utc,
+    kubernetes::clients::present,
+    system::shown,
+    utc,
 };
 
 /// The pause between two lists of a node's pods.

@@ -3,7 +3,11 @@
 use quorate_plan::{Permit, state};
 
 use super::{Act, Work, packages};
-use crate::{durable, error::ActionError, facts::system::NFT_UNAVAILABLE, shown};
+use crate::{
+    error::ActionError,
+    facts::system::NFT_UNAVAILABLE,
+    system::{durable, shown},
+};
 
 impl Act for state::Nftables {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

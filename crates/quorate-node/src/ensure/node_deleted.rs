@@ -6,7 +6,7 @@
 use quorate_plan::{Permit, state};
 
 use super::{ANSWER_WITHIN, Act, Work, own_api};
-use crate::{clients, error::ActionError};
+use crate::{error::ActionError, kubernetes::clients};
 
 impl Act for state::NodeDeleted {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

@@ -9,9 +9,9 @@ use std::{
 
 use quorate_plan::{
     kubeadm::RuntimeSettings,
+    primitives::version::Version,
     spec::{Official, Packages, Proxy},
     state,
-    version::Version,
 };
 
 use super::{
@@ -19,14 +19,16 @@ use super::{
     packages::{self, Format},
 };
 use crate::{
-    containerd::{
+    error::ActionError,
+    facts::{Installed, InstalledFile, containerd_version},
+    runtime::containerd::{
         CONTAINERD_CONFIG, CONTAINERD_DROP_IN, REGISTRIES, containerd_config, lower_limits,
         packaged_config,
     },
-    durable::{self, FileError},
-    error::ActionError,
-    facts::{Installed, InstalledFile, containerd_version},
-    paths::Paths,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// Gives containerd its proxy.

@@ -4,7 +4,7 @@
 use quorate_plan::{Permit, state};
 
 use super::{Act, Work};
-use crate::{error::ActionError, old_address};
+use crate::{error::ActionError, network::old_address};
 
 impl Act for state::OldAddress {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

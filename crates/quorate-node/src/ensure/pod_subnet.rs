@@ -4,7 +4,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{TOOL_WITHIN, Work, own_node};
-use crate::{command::Command, containers, durable, error::ActionError, shown};
+use crate::{
+    error::ActionError,
+    runtime::containers,
+    system::{command::Command, durable, shown},
+};
 
 const SUBNET_FILE: &str = "/run/flannel/subnet.env";
 

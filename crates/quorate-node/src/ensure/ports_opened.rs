@@ -4,10 +4,9 @@ use quorate_plan::{Permit, state};
 
 use super::{Act, Work};
 use crate::{
-    command::Command,
-    durable,
     error::ActionError,
     facts::system::{self, OPENED, Opened},
+    system::{command::Command, durable},
 };
 
 impl Act for state::PortsOpened {

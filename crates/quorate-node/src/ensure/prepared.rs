@@ -6,16 +6,18 @@ use quorate_plan::{Permit, observation::HostMark, refusal::Refusal, state};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    command::Command,
-    durable::{self, FileError},
     error::ActionError,
     facts::{
         self,
         machine::{SYSCTL_FILE, parse_sysctls, sysctl, sysctl_path},
         system::{BRIDGE_MODULE, MODULES_FILE, has_bridge_module},
     },
-    hosts_file,
-    paths::Paths,
+    system::{
+        command::Command,
+        durable::{self, FileError},
+        hosts_file,
+        paths::Paths,
+    },
 };
 
 impl Act for state::Prepared {

@@ -9,7 +9,7 @@ use quorate_plan::{NodeName, Permit, state};
 use serde_json::Value;
 
 use super::{ANSWER_WITHIN, Act, Work, own_api};
-use crate::{clients, error::ActionError, shown};
+use crate::{error::ActionError, kubernetes::clients, system::shown};
 
 impl Act for state::Proxy {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {

@@ -3,7 +3,10 @@
 use quorate_plan::{Permit, state};
 
 use super::{Act, TOOL_WITHIN, Work, api_server, required};
-use crate::{command::Command, durable, error::ActionError, shown};
+use crate::{
+    error::ActionError,
+    system::{command::Command, durable, shown},
+};
 
 impl Act for state::Rebooted {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {

@@ -6,7 +6,7 @@ use quorate_plan::{Permit, state};
 use serde_json::{Value, json};
 
 use super::{ANSWER_WITHIN, Act, Attempt, Work, apiserver, network_pods};
-use crate::{clients, error::ActionError, facts, shown};
+use crate::{error::ActionError, facts, kubernetes::clients, system::shown};
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
 

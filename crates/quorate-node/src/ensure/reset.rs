@@ -12,19 +12,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{Act, TOOL_WITHIN, Work, backups_scheduled, etcd_volume, guarded, restore};
 use crate::{
-    archive_dir::ArchiveDir,
-    clients::flag_of,
-    command,
-    command::{Command, Tools},
-    containers,
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, CONTAINERD},
-    hosts_file,
-    mounts::{self, Mounts, Uses},
-    old_address, packets,
-    paths::Paths,
-    removal, shared_address, shown, utc,
+    kubernetes::clients::flag_of,
+    network::{old_address, packets, shared_address},
+    runtime::containers,
+    system::{
+        archive_dir::ArchiveDir,
+        command::{self, Command, Tools},
+        durable::{self, FileError},
+        hosts_file,
+        mounts::{self, Mounts, Uses},
+        paths::Paths,
+        removal, shown,
+    },
+    utc,
 };
 
 /// The record for a reset that was interrupted and is repeated: the manifest with the path of etcd's data is gone by then.

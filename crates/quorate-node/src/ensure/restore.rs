@@ -8,21 +8,25 @@ use std::path::{Path, PathBuf};
 use quorate_backup::archive;
 use quorate_plan::{
     Goal, Missing, Permit, Refusal,
-    dry_run::FILES,
+    control_plane::restore::{Restore, RestorePhase, RestoreRecord},
+    derived::dry_run::FILES,
     observation::Manifest,
-    restore::{Restore, RestorePhase, RestoreRecord},
     state::{self, initial_cluster},
 };
 
 use super::{Act, Work, etcd_member, kubelet, required};
 use crate::{
-    archive_dir::ArchiveDir,
     backup::{files, programs::EtcdPrograms, snapshot, transfer},
-    clients, containers,
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, backups::RESTORE},
-    removal, shown, utc,
+    kubernetes::clients,
+    runtime::containers,
+    system::{
+        archive_dir::ArchiveDir,
+        durable::{self, FileError},
+        removal, shown,
+    },
+    utc,
 };
 
 /// Keeps the kubelet from starting, also after a boot.

@@ -6,7 +6,7 @@ use quorate_etcd::AlarmKind;
 use quorate_plan::{Permit, state};
 
 use super::{ANSWER_WITHIN, Act, Work, serving::with_logs};
-use crate::{clients, error::ActionError, shown};
+use crate::{error::ActionError, kubernetes::clients, system::shown};
 
 const STARTS_WITHIN: Duration = Duration::from_secs(240);
 

@@ -4,8 +4,10 @@ use quorate_plan::{Permit, state};
 
 use super::{ANSWER_WITHIN, Act, Work, apiserver};
 use crate::{
-    clients, command::Tools, error::ActionError, facts::static_pods::kubelet_error, logs,
-    paths::Paths, shown,
+    error::ActionError,
+    facts::static_pods::kubelet_error,
+    kubernetes::clients,
+    system::{command::Tools, logs, paths::Paths, shown},
 };
 
 /// Number of bytes of a container's log to show if it does not start.

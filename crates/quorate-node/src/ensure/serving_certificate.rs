@@ -17,12 +17,14 @@ use quorate_plan::{
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, apiserver, backed_up::file_of};
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
     facts,
-    kubeadm::{Extra, Kubeadm},
-    paths::Paths,
-    removal, shown,
+    kubernetes::kubeadm::{Extra, Kubeadm},
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        removal, shown,
+    },
 };
 
 /// The file modes that kubeadm uses: the certificate is public, its key is not.
@@ -140,7 +142,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use crate::{kubeadm::tests::settings, testing};
+    use crate::{kubernetes::kubeadm::tests::settings, testing};
 
     fn certificate(names: &[&str]) -> String {
         let key = rcgen::KeyPair::generate().unwrap();

@@ -13,14 +13,18 @@ use tokio::{net::TcpStream, time::timeout};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    command::{Command, installed},
-    durable::{self, FileError},
     error::ActionError,
-    interfaces::interface_of,
-    paths::{BALANCER_CA, Paths},
-    shared_address::{
-        BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG, files,
-        watchdog,
+    network::{
+        interfaces::interface_of,
+        shared_address::{
+            BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG, files,
+            watchdog,
+        },
+    },
+    system::{
+        command::{Command, installed},
+        durable::{self, FileError},
+        paths::{BALANCER_CA, Paths},
     },
 };
 

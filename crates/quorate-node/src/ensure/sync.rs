@@ -9,7 +9,7 @@ use std::{
 
 use nix::unistd::syncfs;
 
-use crate::{durable::FileError, paths::Paths};
+use crate::system::{durable::FileError, paths::Paths};
 
 /// The folders in which those programs configure a node.
 const FOLDERS: [&str; 9] = [

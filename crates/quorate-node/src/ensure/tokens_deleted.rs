@@ -1,7 +1,7 @@
 //! Ensures that the cluster has no bootstrap token of Quorate any more.
 
 use super::{ANSWER_WITHIN, Act, Work, own_api};
-use crate::{error::ActionError, facts, token};
+use crate::{error::ActionError, facts, kubernetes::token};
 use quorate_plan::{Permit, state};
 
 impl Act for state::TokensDeleted {

@@ -8,7 +8,11 @@ mod pods;
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_plan::{
-    Permit, dry_run::FILES, inheritance::KUBELET, kubeadm::Peer, settings::Settings, state,
+    Permit,
+    control_plane::{inheritance::KUBELET, settings::Settings},
+    derived::dry_run::FILES,
+    kubeadm::Peer,
+    state,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -18,11 +22,16 @@ use super::{
     upgrade::{configuration, merge},
 };
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, CONTAINERD, maintenance::PREVIOUS},
-    kubeadm::{Kubeadm, with_timers},
-    settings, shown,
+    kubernetes::{
+        kubeadm::{Kubeadm, with_timers},
+        settings,
+    },
+    system::{
+        durable::{self, FileError},
+        shown,
+    },
 };
 
 /// Time for a restarted component to become healthy.
@@ -244,6 +253,6 @@ async fn add_names(state: &state::Tuned, work: &Work<'_>) -> Result<(), ActionEr
         .phase(&["certs", "apiserver"])
         .await?;
     serving_certificate::put(work.paths, &staging)?;
-    crate::removal::remove_folder(&staging)?;
+    crate::system::removal::remove_folder(&staging)?;
     serving_certificate::served(work, &state.node).await
 }

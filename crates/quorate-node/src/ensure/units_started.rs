@@ -1,6 +1,6 @@
 //! Starts the units of a node, and makes them start at boot. The drop-ins of the empty-data guard and of a restore still apply.
 
-use quorate_plan::{Permit, next_boot, state};
+use quorate_plan::{Permit, derived::next_boot, state};
 
 use super::{Act, Work};
 use crate::error::ActionError;

@@ -7,19 +7,23 @@ use std::{collections::BTreeSet, fs};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_plan::{
-    certificates::signable,
+    control_plane::certificates::signable,
     kubeadm::{ClusterSettings, Peer},
 };
 use zeroize::Zeroizing;
 
 use super::{TOOL_WITHIN, Work};
 use crate::{
-    clients::needed,
-    durable::{self, FileError},
     error::ActionError,
     facts::{self, pki::UNSIGNED},
-    kubeadm::{Extra, Kubeadm, Private},
-    paths::Paths,
+    kubernetes::{
+        clients::needed,
+        kubeadm::{Extra, Kubeadm, Private},
+    },
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 pub(super) async fn issue(

@@ -2,7 +2,7 @@
 //! join, it would expire within two hours anyway.
 
 use super::{ANSWER_WITHIN, Act, Work, own_api};
-use crate::{clients, error::ActionError, facts};
+use crate::{error::ActionError, facts, kubernetes::clients};
 use quorate_plan::{Permit, state};
 
 impl Act for state::UploadedCertsDeleted {

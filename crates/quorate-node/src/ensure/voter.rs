@@ -14,7 +14,11 @@ use super::{
     members::{agreed, by_peer_url, judge},
     required,
 };
-use crate::{clients, error::ActionError, paths::Paths, shown};
+use crate::{
+    error::ActionError,
+    kubernetes::clients,
+    system::{paths::Paths, shown},
+};
 
 /// A key that is never written. Deleting it adds an entry to the log without changing anything.
 const NOTHING: &[u8] = b"quorate/nothing";

@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
-    Change, MemberId, NodeName, Observation, Quorum, Seen, change::Permit, kubeadm::Peer,
-    observation::EtcdView, permit, state,
+    Change, MemberId, NodeName, Observation, Quorum, Seen, control_plane::change::Permit,
+    kubeadm::Peer, observation::EtcdView, permit, state,
 };
 
 use super::{Work, first_start, leader_moved, member_removed};
@@ -269,7 +269,7 @@ async fn a_joining_node_has_the_data_before_the_kubelet_starts_it() {
     let metrics = facts::metrics_address(&facts::etcd_with_metrics(&url)["etcd"]).unwrap();
     let mut flags = lab.flags(4, "existing", &[1, 2, 3, 4]);
     flags.push(format!("--listen-metrics-urls={url}"));
-    let tools = crate::command::Tools::default();
+    let tools = crate::system::command::Tools::default();
     let etcd = lab.etcd_folder().join("etcd");
     let data = lab.path("m4");
     // The second time is like after a run that was killed.

@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     Permit,
-    inheritance::KUBELET,
+    control_plane::inheritance::KUBELET,
     kubeadm::{ClusterSettings, Peer},
     observation::Cgroup,
     state,
@@ -11,8 +11,10 @@ use zeroize::Zeroizing;
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, kubelet, network_pods};
 use crate::{
-    archive_dir::ArchiveDir, clients, command::Command, durable, error::ActionError,
-    kubeadm::Private, seal::JoinToken,
+    error::ActionError,
+    kubernetes::{clients, kubeadm::Private},
+    seal::JoinToken,
+    system::{archive_dir::ArchiveDir, command::Command, durable},
 };
 
 impl Act for state::Worker {
@@ -29,7 +31,7 @@ impl Act for state::Worker {
             network_pods::register_again(work).await?;
         } else {
             clear(work).await?;
-            crate::settings::record(work.paths, &settings.extra, &[KUBELET])?;
+            crate::kubernetes::settings::record(work.paths, &settings.extra, &[KUBELET])?;
             join(work, settings, node, &work.open()?).await?;
         }
         kubelet::start(work).await?;
@@ -62,8 +64,8 @@ async fn join(
     node: &Peer,
     token: &JoinToken,
 ) -> Result<(), ActionError> {
-    crate::kubeadm::link_certificates(work.paths, settings)?;
-    let text = Zeroizing::new(crate::kubeadm::for_version(
+    crate::kubernetes::kubeadm::link_certificates(work.paths, settings)?;
+    let text = Zeroizing::new(crate::kubernetes::kubeadm::for_version(
         settings.join_configuration(node, &token.token, &token.ca_hash),
         &settings.kubernetes,
     ));
@@ -84,13 +86,16 @@ async fn join(
 async fn registered(work: &Work<'_>, node: &Peer) -> Result<(), ActionError> {
     let path = format!("/api/v1/nodes/{}", node.name);
     work.wait("this host's Node object", || async {
-        let client = crate::clients::through_endpoint(work.paths, work.tools, "kubelet.conf")
-            .await
-            .map_err(|err| crate::shown::line(&crate::shown::chain(&err)))?;
+        let client =
+            crate::kubernetes::clients::through_endpoint(work.paths, work.tools, "kubelet.conf")
+                .await
+                .map_err(|err| crate::system::shown::line(&crate::system::shown::chain(&err)))?;
         match clients::present(client.get(&path, ANSWER_WITHIN).await) {
             Ok(Some(_)) => Ok(()),
             Ok(None) => Err(format!("node {} is not registered", node.name)),
-            Err(err) => Err(crate::shown::line(&crate::shown::chain(&err))),
+            Err(err) => Err(crate::system::shown::line(&crate::system::shown::chain(
+                &err,
+            ))),
         }
     })
     .await
@@ -113,7 +118,7 @@ mod tests {
             token: Zeroizing::new("abcdef.0123456789abcdef".into()),
             ca_hash: "sha256:00".into(),
         };
-        let text = crate::kubeadm::tests::settings().join_configuration(
+        let text = crate::kubernetes::kubeadm::tests::settings().join_configuration(
             &node,
             &token.token,
             &token.ca_hash,

@@ -10,7 +10,11 @@ use quorate_etcd::{Client, EtcdError, Member, MemberId};
 use tokio::time::{sleep, timeout};
 
 use super::{ANSWER_WITHIN, Work, api_server};
-use crate::{clients, command::Tools, error::ActionError, paths::Paths, shown};
+use crate::{
+    error::ActionError,
+    kubernetes::clients,
+    system::{command::Tools, paths::Paths, shown},
+};
 
 /// Each member has a key below this prefix.
 const PREFIX: &str = "/quorate/leader-transfer/";

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use quorate_plan::certificates::{Ca, SignedCertificate};
+use quorate_plan::control_plane::certificates::{Ca, SignedCertificate};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 use x509_parser::{
@@ -11,7 +11,7 @@ use x509_parser::{
 };
 
 use super::leaf::{Leaf, Usage};
-use crate::{facts, shown};
+use crate::{facts, system::shown};
 
 /// Finds the certificate for the key of `leaf` among `offered`, and returns it with its intermediate CAs. `trusted` is the CA on this host, and
 /// `now_s` its time in seconds since 1970.

@@ -14,10 +14,11 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
 use crate::{
-    durable::{self, FileError},
     facts,
-    paths::Paths,
-    servers,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// A certificate that this host uses.
@@ -185,13 +186,17 @@ impl Leaf {
 
     /// Replaces the certificate atomically. The file keeps its owner and mode, and a kubeconfig everything else in it.
     pub(super) fn replace(&self, pem: &str) -> Result<(), FileError> {
+        let write = |text: &str| {
+            quorate_base::file::replace_content(&self.path, text.as_bytes())
+                .map_err(FileError::new("write", &self.path))
+        };
         let Some(old) = &self.embedded else {
-            return servers::replace(&self.path, pem.as_bytes());
+            return write(pem);
         };
         let bytes = needed(&self.path)?;
         let new = BASE64.encode(pem.as_bytes());
         let text = Zeroizing::new(String::from_utf8_lossy(&bytes).replacen(old, &new, 1));
-        servers::replace(&self.path, text.as_bytes())
+        write(&text)
     }
 }
 

@@ -15,12 +15,20 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Refusal,
-    certificates::{KUBELET, Question, Reply, SERVING, SignedCertificate, signable, stem},
+    control_plane::certificates::{
+        KUBELET, Question, Reply, SERVING, SignedCertificate, signable, stem,
+    },
     state::CertificatesInstalled,
 };
 use rustls_pki_types::CertificateDer;
 
-use crate::{clients, durable, error::ActionError, facts, paths::Paths, shown, utc};
+use crate::{
+    error::ActionError,
+    facts,
+    kubernetes::clients,
+    system::{durable, paths::Paths, shown},
+    utc,
+};
 use leaf::Leaf;
 
 /// The kubeconfig whose change restarts the controller manager.

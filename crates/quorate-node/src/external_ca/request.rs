@@ -3,12 +3,12 @@
 
 use std::net::IpAddr;
 
-use quorate_plan::certificates::SigningRequest;
+use quorate_plan::control_plane::certificates::SigningRequest;
 use rustls::SignatureScheme;
 use yasna::{DERWriter, Tag, construct_der, models::ObjectIdentifier};
 
 use super::leaf::{Leaf, Usage};
-use crate::{durable::FileError, shown};
+use crate::system::{durable::FileError, shown};
 
 const EXTENSION_REQUEST: &[u64] = &[1, 2, 840, 113_549, 1, 9, 14];
 const KEY_USAGE: &[u64] = &[2, 5, 29, 15];

@@ -10,11 +10,11 @@ use base64::Engine as _;
 use quorate_kube::{Client, KubeError, Listing, Reason};
 use quorate_plan::{
     Missing, NodeName, Seen,
-    adopted::Adopted,
-    name::NameError,
+    control_plane::adopted::Adopted,
     observation::{
         ApiView, ConversionLook, KubeadmConfig, Manifest, Node, Readyz, Stored, Workload,
     },
+    primitives::name::NameError,
     state::ADOPTED,
 };
 use serde::Deserialize;
@@ -29,7 +29,11 @@ use super::{
     seen, webhooks,
 };
 use crate::{
-    clients, clients::present, error::ActionError, facts::server_of, paths::Paths, shown, utc,
+    error::ActionError,
+    facts::server_of,
+    kubernetes::clients::{self, present},
+    system::{paths::Paths, shown},
+    utc,
 };
 
 /// Time limit for all requests to the API in one observation. Each request also has its own limit. This limit matters if several requests in a row
@@ -472,7 +476,8 @@ pub(crate) async fn own_tokens(client: &Client) -> Result<BTreeSet<String>, Kube
         .items
         .iter()
         .filter(|secret| {
-            text(&secret["data"]["description"]).as_deref() == Some(crate::token::DESCRIPTION)
+            text(&secret["data"]["description"]).as_deref()
+                == Some(crate::kubernetes::token::DESCRIPTION)
         })
         .filter_map(|secret| text(&secret["data"]["token-id"]))
         .map(|id| shown::line(&id))

@@ -2,12 +2,12 @@
 
 use quorate_backup::store::Store;
 use quorate_plan::{
-    restore::RestoreRecord,
-    schedule::{BackupSummary, ScheduledBackups},
+    control_plane::restore::RestoreRecord,
+    spec::schedule::{BackupSummary, ScheduledBackups},
 };
 
 use super::usable::has_content;
-use crate::{
+use crate::system::{
     durable::{self, FileError},
     paths::Paths,
 };
@@ -35,7 +35,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Option<Box<ScheduledBackups>>, FileE
         && has_content(&paths.unit(TIMER))?
         && has_content(&paths.unit(SERVICE))?;
     let service = durable::read_text(&paths.unit(SERVICE))?.unwrap_or_default();
-    if paths.is_host() && !crate::binary::is_startable(paths, &service, &own.binary) {
+    if paths.is_host() && !crate::programs::binary::is_startable(paths, &service, &own.binary) {
         own.binary.clear();
     }
     own.failure = durable::read_text(&paths.state(FAILURE))?;

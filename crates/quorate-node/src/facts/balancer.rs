@@ -14,10 +14,12 @@ use serde::Deserialize;
 
 use super::{certificate_digest, no_answer, patience};
 use crate::{
-    balancer::{SOCKET, Status, status},
-    durable::{self, FileError},
-    paths::Paths,
-    shown,
+    network::balancer::{SOCKET, Status, status},
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
 };
 
 /// The relevant part of its configuration.
@@ -113,7 +115,7 @@ fn ca(paths: &Paths, config: &Config) -> Result<Option<String>, FileError> {
 fn binary(paths: &Paths) -> Result<String, FileError> {
     let unit = durable::read_text(&paths.unit("quorate-lb.service"))?.unwrap_or_default();
     let hash = binary_of_unit(&unit).unwrap_or_default();
-    let is_lost = paths.is_host() && !crate::binary::is_startable(paths, &unit, hash);
+    let is_lost = paths.is_host() && !crate::programs::binary::is_startable(paths, &unit, hash);
     Ok(if is_lost {
         String::new()
     } else {
@@ -194,7 +196,7 @@ mod tests {
     #[test]
     fn backends_that_are_up() {
         let status: Status =
-            serde_json::from_str(crate::balancer::tests::STATUS).expect("a status");
+            serde_json::from_str(crate::network::balancer::tests::STATUS).expect("a status");
         let (backends, up) = told(status).unwrap();
         assert_eq!(backends.len(), 4, "the one that leaves is none any more");
         assert_eq!(

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::pki;
-use crate::{
+use crate::system::{
     beneath,
     durable::{self, FileError},
     paths::Paths,
@@ -96,7 +96,7 @@ fn read(file: File) -> Option<(Duration, BTreeSet<String>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{process::tests::process, testing};
+    use crate::{system::process::tests::process, testing};
 
     const CONF: &str = "clusters:\n- name: a\n  cluster:\n    server: https://api.demo.internal:6443\nusers: null\n";
 

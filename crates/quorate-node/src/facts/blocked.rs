@@ -14,7 +14,7 @@ use quorate_etcd::{Hello, answers};
 use quorate_plan::{Seen, observation::LARGE_PACKETS_LOST};
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{interfaces, paths::Paths};
+use crate::{network::interfaces, system::paths::Paths};
 
 /// Time limit for a connection. A refusal arrives immediately, and TCP repeats a lost packet after one second.
 const PATIENCE: Duration = Duration::from_millis(1300);
@@ -55,7 +55,7 @@ async fn blocked(address: SocketAddr) -> Option<String> {
             .await
             .then(|| LARGE_PACKETS_LOST.to_owned()),
         Ok(Err(err)) if err.kind() == io::ErrorKind::ConnectionRefused => None,
-        Ok(Err(err)) => Some(crate::shown::line(&err.to_string())),
+        Ok(Err(err)) => Some(crate::system::shown::line(&err.to_string())),
         Err(_) => Some("no answer".to_owned()),
     }
 }

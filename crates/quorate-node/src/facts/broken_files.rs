@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use quorate_plan::{
-    dry_run::FILES,
+    derived::dry_run::FILES,
     observation::{BrokenFile, FileFault, FileKind},
 };
 use serde_json::Value;
@@ -21,11 +21,14 @@ use super::{
     system, usable,
 };
 use crate::{
-    durable::{self, FileError},
-    hosts_file,
-    paths::Paths,
+    network::shared_address,
     seal::CA_FILES,
-    shared_address, shown,
+    system::{
+        durable::{self, FileError},
+        hosts_file,
+        paths::Paths,
+        shown,
+    },
 };
 
 /// The kubelet's certificate and key: a link to the newest pair.

@@ -12,7 +12,7 @@ use super::{
     patience,
 };
 
-use crate::clients::present;
+use crate::kubernetes::clients::present;
 
 /// The Deployment of cluster DNS.
 pub(crate) const DNS: &str = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";

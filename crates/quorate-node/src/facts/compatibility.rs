@@ -7,7 +7,10 @@ use quorate_plan::observation::Compatibility;
 use serde_json::Value;
 
 use super::{api, lists_within, objects::list, stored};
-use crate::{error::ActionError, paths::Paths, shown};
+use crate::{
+    error::ActionError,
+    system::{paths::Paths, shown},
+};
 
 /// The metrics of an API server grow with the number of CRDs.
 const METRICS_BYTES_MAX: usize = 256 << 20;
@@ -62,7 +65,7 @@ pub(crate) async fn deprecated_apis(client: &Client) -> Result<BTreeMap<String, 
         ..Request::get("/metrics")
     };
     let response = client
-        .raw(request, crate::command::TOOL_WITHIN)
+        .raw(request, crate::system::command::TOOL_WITHIN)
         .await
         .map_err(ActionError::kube("reading its metrics"))?;
     if !response.status.is_success() {
@@ -101,7 +104,7 @@ fn deprecated_api(metric: &str) -> Option<(String, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_plan::version::Version;
+    use quorate_plan::primitives::version::Version;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::patience;
-use crate::shown;
+use crate::system::shown;
 
 /// The text of a page that is served without TLS.
 ///

@@ -13,11 +13,13 @@ use quorate_plan::{Missing, Seen, observation::ConnectedClient};
 
 use super::{flows, no_answer};
 use crate::{
-    durable::{self, FileError},
-    interfaces,
-    paths::Paths,
-    process::Process,
-    shown,
+    network::interfaces,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        process::Process,
+        shown,
+    },
 };
 
 /// The processes whose connections are always reported.

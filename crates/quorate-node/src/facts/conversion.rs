@@ -19,12 +19,14 @@ use super::{
     homes, in_time, no_answer, patience, pki, readyz::readyz_of, seen,
 };
 use crate::{
-    clients,
-    command::{Command, CommandError, Tools},
-    durable::{self, FileError},
     error::ActionError,
-    paths::Paths,
-    resolve, shown,
+    kubernetes::clients,
+    system::{
+        command::{Command, CommandError, Tools},
+        durable::{self, FileError},
+        paths::Paths,
+        resolve, shown,
+    },
 };
 
 /// The kubeconfigs that are checked: kubeadm's, and root's own.

@@ -7,7 +7,7 @@ use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_kube::{Client, KubeError};
 use quorate_plan::{
     Missing, Seen,
-    inheritance::{self, MARKS, Origin},
+    control_plane::inheritance::{self, MARKS, Origin},
     observation::{ApiConversion, ConversionLook, Stored},
 };
 use serde_json::Value;
@@ -18,7 +18,10 @@ use super::{
     objects::{config_map, list},
     patience, seen, server_of, stored,
 };
-use crate::{paths::Paths, shown, utc};
+use crate::{
+    system::{paths::Paths, shown},
+    utc,
+};
 
 /// All bootstrap tokens, including those that Quorate did not create.
 const TOKENS: &str =

@@ -1,12 +1,12 @@
 //! Reads an EncryptionConfiguration. Only fingerprints of its keys leave this module.
 
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_plan::encryption::{Encryption, IDENTITY, Rule};
+use quorate_plan::control_plane::encryption::{Encryption, IDENTITY, Rule};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::objects::list;
-use crate::{durable, paths::Paths};
+use crate::system::{durable, paths::Paths};
 
 /// `None`: the file is missing or invalid.
 pub(super) fn look(paths: &Paths, file: String) -> Option<Box<Encryption>> {

@@ -19,7 +19,10 @@ use tokio::{
 };
 
 use super::{in_time, patience, readyz::readyz_of};
-use crate::{clients, command::Tools, hosts_file, paths::Paths, random, resolve};
+use crate::{
+    kubernetes::clients,
+    system::{command::Tools, hosts_file, paths::Paths, random, resolve},
+};
 
 /// A name that every cluster DNS can resolve.
 const NAME: &str = "kubernetes.default.svc.cluster.local";
@@ -78,9 +81,12 @@ fn worth(answer: &EndpointAnswer) -> u8 {
 
 /// The cluster's CA certificate on this host. A load balancer host has it before it joins the cluster, and also if it never does.
 pub(super) fn authority(paths: &Paths) -> Option<PathBuf> {
-    [paths.pki("ca.crt"), paths.at(crate::paths::BALANCER_CA)]
-        .into_iter()
-        .find(|path| path.exists())
+    [
+        paths.pki("ca.crt"),
+        paths.at(crate::system::paths::BALANCER_CA),
+    ]
+    .into_iter()
+    .find(|path| path.exists())
 }
 
 /// Checks what responds at the address. Without a CA certificate on this host, the API server cannot be identified. Then the result only shows

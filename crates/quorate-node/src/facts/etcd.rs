@@ -9,7 +9,10 @@ use quorate_plan::{
 };
 
 use super::{metrics, no_answer, patience, session_cache::SessionCache};
-use crate::{clients, paths::Paths, shown};
+use crate::{
+    kubernetes::clients,
+    system::{paths::Paths, shown},
+};
 
 /// A client for this host's member. `None`: the host has no etcd manifest.
 pub(super) fn client(

@@ -9,9 +9,11 @@ use quorate_plan::{
 
 use super::{blocking, disk};
 use crate::{
-    clients::flag_of,
-    durable::{self, FileError},
-    paths::Paths,
+    kubernetes::clients::flag_of,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 const MARKER: &str = "etcd-member.json";

@@ -26,12 +26,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{ETCD_DATA, in_time, patience};
 use crate::{
-    command::{Command, Tools},
-    durable::{self, FileError},
     error::ActionError,
-    mounts::Mounts,
-    paths::Paths,
-    shown,
+    system::{
+        command::{Command, Tools},
+        durable::{self, FileError},
+        mounts::Mounts,
+        paths::Paths,
+        shown,
+    },
 };
 
 /// The label of a file system that Quorate created. ext4 limits labels to 16 bytes.

@@ -8,9 +8,8 @@ use std::{
 };
 
 use crate::{
-    durable,
-    netlink::{self, attribute},
-    paths::Paths,
+    network::netlink::{self, attribute},
+    system::{durable, paths::Paths},
 };
 
 /// One connection.

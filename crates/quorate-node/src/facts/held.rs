@@ -9,7 +9,7 @@ use std::{
     io,
 };
 
-use crate::{
+use crate::system::{
     durable::FileError,
     mounts::{Mounts, Uses},
     paths::Paths,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::pki;
-use crate::{
+use crate::system::{
     durable::{self, FileError},
     links,
     paths::Paths,

@@ -3,15 +3,19 @@
 use std::{fs, io, path::Path};
 
 use quorate_plan::{
-    dry_run::FILES,
-    image::Image,
-    kube_vip::{KubeVip, NAME},
+    control_plane::kube_vip::{KubeVip, NAME},
+    derived::dry_run::FILES,
+    primitives::image::Image,
 };
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::objects::list;
-use crate::{beneath, clients, durable, interfaces, paths::Paths, process::Process, shown};
+use crate::{
+    kubernetes::clients,
+    network::interfaces,
+    system::{beneath, durable, paths::Paths, process::Process, shown},
+};
 
 /// A placeholder for the interface with a node's own address, whose name differs between hosts.
 pub(crate) const OWN_INTERFACE: &str = "<the node's interface>";

@@ -1,12 +1,12 @@
 //! The settings of this host's kubelet: the command line that systemd would start it with, and its configuration file. Start at [`look`].
-//! [`quorate_plan::inheritance`] decides which settings a new node inherits.
+//! [`quorate_plan::control_plane::inheritance`] decides which settings a new node inherits.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use quorate_plan::observation::{Arguments, Kubelet};
 use serde_json::Value;
 
-use crate::{
+use crate::system::{
     durable::{self, FileError},
     paths::Paths,
     shown,

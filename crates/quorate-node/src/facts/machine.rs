@@ -14,10 +14,12 @@ use quorate_plan::{
 };
 
 use crate::{
-    durable::{self, FileError},
-    interfaces,
-    paths::Paths,
-    process::Process,
+    network::interfaces,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        process::Process,
+    },
 };
 
 /// Kernel settings that are always reported, in addition to those that Quorate set.
@@ -61,13 +63,13 @@ pub(super) fn look(paths: &Paths, binary: &str) -> Result<Machine, FileError> {
         cgroup,
         oom_score_adjustable: has_capability(&status, CAP_SYS_RESOURCE),
         swap: text(paths, "/proc/swaps")?.lines().count() > 1,
-        lacks_runc: !crate::command::installed(paths, "runc"),
-        lacks_ctr: crate::command::installed(paths, "containerd")
-            && !crate::command::installed(paths, "ctr"),
+        lacks_runc: !crate::system::command::installed(paths, "runc"),
+        lacks_ctr: crate::system::command::installed(paths, "containerd")
+            && !crate::system::command::installed(paths, "ctr"),
         lacks_etcdutl: lacks_etcdutl(paths),
         lacks_package_manager: !["apt-get", "dnf"]
             .into_iter()
-            .any(|program| crate::command::installed(paths, program)),
+            .any(|program| crate::system::command::installed(paths, program)),
         enforces_selinux: word(paths, "/sys/fs/selinux/enforce").is_ok_and(|mode| mode == "1"),
         containerd: None,
         system: Some(Box::new(super::system::look(paths)?)),
@@ -89,7 +91,7 @@ fn lacks_etcdutl(paths: &Paths) -> bool {
         manifest.contains(ETCDUTL_FROM.0)
             && Process::all(paths).is_ok_and(|all| all.iter().any(has_it))
     };
-    !crate::command::installed(paths, "etcdutl") && !is_rebuilt()
+    !crate::system::command::installed(paths, "etcdutl") && !is_rebuilt()
 }
 
 /// Sets the clock to the current time immediately before the report is sent. Collecting the other facts may have taken longer than the clocks of two
@@ -149,12 +151,12 @@ fn text(paths: &Paths, path: &'static str) -> Result<String, FileError> {
 }
 
 fn word(paths: &Paths, path: &'static str) -> Result<String, FileError> {
-    Ok(crate::shown::line(&text(paths, path)?))
+    Ok(crate::system::shown::line(&text(paths, path)?))
 }
 
 fn os_name(release: &str) -> String {
     let field = |name| os_field(release, name);
-    crate::shown::line(&format!("{} {}", field("ID"), field("VERSION_ID")))
+    crate::system::shown::line(&format!("{} {}", field("ID"), field("VERSION_ID")))
 }
 
 /// A value in the text of os-release. Empty: it is missing.

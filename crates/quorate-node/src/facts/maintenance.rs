@@ -2,7 +2,7 @@
 
 use quorate_plan::observation::Maintenance;
 
-use crate::{
+use crate::system::{
     durable::{self, FileError},
     paths::Paths,
 };
@@ -22,7 +22,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
         restarts_pods: paths.state(RESTARTING).exists() || paths.state(PREVIOUS).exists(),
         has_fault: paths.run(FAULT).exists(),
         upgrade_has_renewed: paths.state(RENEWED).exists(),
-        settings: crate::settings::applied(paths)?,
+        settings: crate::kubernetes::settings::applied(paths)?,
         kept_backups: super::backups::kept(paths)?,
         reboot_required: paths.at("/run/reboot-required").exists(),
         completed: durable::read_text(&paths.state(COMPLETED))?,

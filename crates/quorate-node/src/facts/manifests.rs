@@ -12,13 +12,13 @@ use std::{
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Seen,
-    dry_run::FILES,
+    derived::dry_run::FILES,
     observation::{Manifest, ManifestFault},
-    secrets,
+    primitives::secrets,
 };
 use zeroize::Zeroizing;
 
-use crate::{
+use crate::system::{
     durable::{self, FileError},
     paths::Paths,
 };
@@ -130,8 +130,10 @@ pub(super) fn look(paths: &Paths) -> Result<Pods, FileError> {
                 Err(err) => drop(pods.unread.insert(own, err)),
             },
             (Some(own), Err(err)) => drop(pods.unread.insert(own, err)),
-            (None, Ok(Some(pod))) => drop(others.insert(crate::shown::line(&name), Ok(pod))),
-            (None, Err(err)) => drop(others.insert(crate::shown::line(&name), Err(err))),
+            (None, Ok(Some(pod))) => {
+                drop(others.insert(crate::system::shown::line(&name), Ok(pod)))
+            }
+            (None, Err(err)) => drop(others.insert(crate::system::shown::line(&name), Err(err))),
         }
     }
     pods.take_others(others);
@@ -150,7 +152,7 @@ impl Pods {
                 }
                 Ok(pod) if !names.insert(pod.metadata.clone()) => {
                     let Metadata { name, namespace } = &pod.metadata;
-                    let of = crate::shown::line(&format!("{namespace}/{name}"));
+                    let of = crate::system::shown::line(&format!("{namespace}/{name}"));
                     self.faults.insert(file, ManifestFault::CopyOf(of));
                 }
                 Ok(pod) => {
@@ -159,7 +161,7 @@ impl Pods {
                 }
                 // Files without a manifest's extension, such as notes, are ignored.
                 Err(err) if is_called_a_manifest(&file) => {
-                    let why = crate::shown::line(&err.source.to_string());
+                    let why = crate::system::shown::line(&err.source.to_string());
                     self.faults.insert(file, ManifestFault::Unreadable(why));
                 }
                 Err(_) => {}
@@ -187,7 +189,7 @@ pub(super) fn look_at_files(paths: &Paths, manifest: &mut Manifest) {
         *sum = match digest(&paths.at(path.as_str())) {
             Ok(sum) => sum,
             Err(err) if err.kind() == std::io::ErrorKind::NotFound => "missing".into(),
-            Err(err) => crate::shown::line(&err.to_string()),
+            Err(err) => crate::system::shown::line(&err.to_string()),
         };
     }
 }
@@ -216,7 +218,7 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Manifest, FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::flag_of;
+    use crate::kubernetes::clients::flag_of;
     use crate::testing;
 
     const ETCD: &str = "apiVersion: v1

@@ -51,20 +51,23 @@ use std::{
 
 use quorate_plan::{
     Missing, Seen,
-    dry_run::FILES,
+    derived::dry_run::FILES,
     observation::{Bootstrap, DryRun, HostFacts, HostMark, HostReport, Look, StaticPod},
-    seen::Why,
+    primitives::seen::Why,
 };
 use tokio::time::timeout;
 
 use crate::{
-    command::Tools,
-    durable::{self, FileError},
     fence::Fences,
-    hosts_file, old_address,
-    overload::{self, PATIENCE, patience},
-    paths::Paths,
-    priority, shared_address, shown,
+    kubernetes::overload::{self, PATIENCE, patience},
+    network::{old_address, shared_address},
+    system::{
+        command::Tools,
+        durable::{self, FileError},
+        hosts_file,
+        paths::Paths,
+        priority, shown,
+    },
 };
 
 pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};

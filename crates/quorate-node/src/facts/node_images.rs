@@ -9,7 +9,7 @@ use quorate_kube::{Client, KubeError};
 use serde_json::{Value, json};
 
 use super::{cluster_dns::DNS, lists_within, objects::list, patience};
-use crate::shown;
+use crate::system::shown;
 
 /// All DaemonSets.
 const DAEMONSETS: &str = "/apis/apps/v1/daemonsets";
@@ -30,7 +30,11 @@ pub(super) async fn look(client: &Client) -> Result<BTreeSet<String>, KubeError>
         client.list(CONTROL_PLANE, patience()),
         client.get(DNS, patience()),
     );
-    let (daemonsets, nodes, dns) = (daemonsets?, nodes?, crate::clients::present(dns)?);
+    let (daemonsets, nodes, dns) = (
+        daemonsets?,
+        nodes?,
+        crate::kubernetes::clients::present(dns)?,
+    );
     let nodes: Vec<Labels> = nodes.items.iter().map(Labels::of).collect();
     let pods = daemonsets.items.iter().map(pod);
     let scheduled = pods.filter(|pod| nodes.iter().any(|node| node.takes(pod)));

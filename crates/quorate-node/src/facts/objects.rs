@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
 use quorate_kube::{Client, KubeError};
-use quorate_plan::{name::NameError, observation::Owner};
+use quorate_plan::{observation::Owner, primitives::name::NameError};
 use serde_json::Value;
 
 use super::{lists_within, patience, pki};
-use crate::{clients::present, paths::Paths};
+use crate::{kubernetes::clients::present, system::paths::Paths};
 
 /// Why a cluster's nodes are unknown.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
-use crate::{beneath, durable::FileError, paths::Paths, process::Process};
+use crate::system::{beneath, durable::FileError, paths::Paths, process::Process};
 
 /// The components, their process names, which the kernel cuts off after 15 characters, and their kubeconfigs.
 const COMPONENTS: [(&str, &str, &str); 2] = [
@@ -26,11 +26,13 @@ pub(crate) fn look(paths: &Paths) -> Result<BTreeMap<&'static str, (i32, bool)>,
     }
     for process in Process::all(paths)? {
         let name = process.name();
-        if name == quorate_plan::kube_vip::NAME {
-            found.extend(
-                super::kube_vip::is_outdated(paths, &process)
-                    .map(|is| (quorate_plan::kube_vip::NAME, (process.id, is))),
-            );
+        if name == quorate_plan::control_plane::kube_vip::NAME {
+            found.extend(super::kube_vip::is_outdated(paths, &process).map(|is| {
+                (
+                    quorate_plan::control_plane::kube_vip::NAME,
+                    (process.id, is),
+                )
+            }));
         }
         let component = COMPONENTS.iter().find(|(_, comm, _)| *comm == name);
         let Some((component, _, conf)) = component else {
@@ -63,7 +65,7 @@ fn written(path: &Path) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{process::tests::process, testing};
+    use crate::{system::process::tests::process, testing};
 
     #[test]
     fn who_started_before_the_certificate_was_written() {

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     observation::{Certificate, FileFault, Pki},
-    secrets,
+    primitives::secrets,
 };
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, de::IgnoredAny};
@@ -21,9 +21,11 @@ use x509_parser::{
 
 use super::{outdated, usable};
 use crate::{
-    durable::{self, FileError},
-    paths::Paths,
     seal::CA_FILES,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// The public files of the CA set.
@@ -172,7 +174,7 @@ pub(crate) fn parse_certificate(path: &Path, bytes: &[u8]) -> Result<Certificate
     for name in names.iter().flat_map(|names| &names.value.general_names) {
         match name {
             GeneralName::DNSName(name) => {
-                sans.insert(crate::shown::line(name));
+                sans.insert(crate::system::shown::line(name));
             }
             GeneralName::IPAddress(bytes) => {
                 let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
@@ -260,7 +262,7 @@ pub(super) fn kubeconfig_fault(
             (file, fault)
         }
     };
-    Ok(fault.map(|fault| (crate::shown::line(&file.to_string_lossy()), fault)))
+    Ok(fault.map(|fault| (crate::system::shown::line(&file.to_string_lossy()), fault)))
 }
 
 /// The first certificate in a text. The file may also contain its key, as the kubelet's rotated files do.
@@ -280,7 +282,7 @@ pub(super) fn kubeconfigs(paths: &Paths) -> Result<BTreeMap<String, String>, Fil
     let mut found = BTreeMap::new();
     for name in KUBECONFIGS {
         if let Some(config) = Config::usable(&paths.kubernetes(name))? {
-            found.insert(name.to_owned(), crate::shown::line(config.server()));
+            found.insert(name.to_owned(), crate::system::shown::line(config.server()));
         }
     }
     Ok(found)
@@ -374,7 +376,7 @@ impl Config {
         let servers = self.clusters.iter().map(|named| &named.cluster.server);
         servers
             .filter(|server| !server.is_empty())
-            .map(|server| crate::shown::line(server))
+            .map(|server| crate::system::shown::line(server))
             .collect()
     }
 

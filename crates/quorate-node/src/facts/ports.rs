@@ -11,11 +11,13 @@ use std::{
 use nix::sys::socket::SockProtocol;
 
 use crate::{
-    durable::{self, FileError},
-    netlink,
-    paths::Paths,
-    process::Process,
-    shown,
+    network::netlink,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        process::Process,
+        shown,
+    },
 };
 
 /// The state of a listening socket in `/proc/net/tcp`.

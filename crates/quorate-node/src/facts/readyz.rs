@@ -2,7 +2,7 @@
 
 use quorate_plan::observation::Readyz;
 
-use crate::shown;
+use crate::system::shown;
 
 /// Parses a response to `/readyz?verbose`.
 pub(super) fn readyz_of(answer: quorate_kube::Readyz) -> Readyz {

@@ -12,18 +12,20 @@ use std::{
 use quorate_plan::{
     Missing, Seen,
     observation::{Components, Machine, Package, Unit},
+    primitives::version::Version,
     spec::Packages,
-    version::Version,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{SessionCache, in_time, no_answer, patience};
 use crate::{
-    command::{Command, CommandError, Tools, installed},
-    containerd_api,
-    durable::{self, FileError},
-    paths::Paths,
-    shown,
+    runtime::containerd_api,
+    system::{
+        command::{Command, CommandError, Tools, installed},
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
 };
 
 /// The systemd units whose state is reported.
@@ -49,7 +51,7 @@ pub(super) fn bundles(paths: &Paths) -> Result<BTreeSet<String>, FileError> {
     for entry in entries {
         let entry = entry.map_err(FileError::new("read", &folder))?;
         if let Some(name) = entry.file_name().to_str()
-            && crate::bundle::is_id(name)
+            && crate::programs::bundle::is_id(name)
             && entry.path().join("manifest.json").exists()
         {
             found.insert(name.to_owned());

@@ -13,7 +13,7 @@ use std::{
 use quorate_plan::{MemberId, Missing, Seen};
 
 use super::{ports::Owners, stored::AddressSearch};
-use crate::overload::Overload;
+use crate::kubernetes::overload::Overload;
 
 /// A follower is inactive if the leader has received nothing from it for this long. That is fifty heartbeats, and five times etcd's election timeout.
 const SILENT_MAX: Duration = Duration::from_secs(5);

@@ -15,18 +15,19 @@ use futures_util::future::join_all;
 use quorate_plan::{
     Missing, Seen,
     observation::{Manifest, StaticPod},
-    secrets,
-    seen::Why,
+    primitives::{secrets, seen::Why},
 };
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{component_http, patience};
 use crate::{
-    clients,
-    command::{Command, Tools},
-    interfaces,
-    paths::Paths,
-    shown,
+    kubernetes::clients,
+    network::interfaces,
+    system::{
+        command::{Command, Tools},
+        paths::Paths,
+        shown,
+    },
 };
 
 /// Components with `/healthz` on a separate port: the manifest's name, and the default port.
@@ -201,7 +202,7 @@ fn last_log(paths: &Paths, name: &str) -> Option<String> {
     if at < manifest || booted.is_ok_and(|booted| at < booted) || age > LOG_AGE_MAX {
         return None;
     }
-    let mut file = crate::durable::open(&path).ok()?;
+    let mut file = crate::system::durable::open(&path).ok()?;
     let length = file.metadata().ok()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_BYTES_MAX)))
         .ok()?;

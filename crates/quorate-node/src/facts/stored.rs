@@ -24,7 +24,7 @@ use super::{
     LISTS_WITHIN,
     objects::{config_map, list},
 };
-use crate::shown;
+use crate::system::shown;
 use needle::Needle;
 
 /// Time limit for all lists together. The operator's machine waits longer than this for an observation. For 150 MB of

@@ -6,7 +6,7 @@ use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::observation::{Firewall, Nft, System};
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use crate::system::{
     command::installed,
     durable::{self, FileError},
     paths::Paths,

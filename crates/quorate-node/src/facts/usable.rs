@@ -5,7 +5,7 @@ use std::{ffi::OsStr, fs, io::ErrorKind, path::Path};
 use quorate_plan::observation::FileFault;
 use zeroize::Zeroizing;
 
-use crate::durable::{self, FileError};
+use crate::system::durable::{self, FileError};
 
 /// Whether a file of any size and format is missing or empty.
 pub(crate) fn absence(path: &Path) -> Result<Option<FileFault>, FileError> {

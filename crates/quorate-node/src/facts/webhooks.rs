@@ -21,7 +21,10 @@ use tokio_rustls::{
 };
 
 use super::{lists_within, objects::list, patience};
-use crate::{clients::present, command::Tools, paths::Paths, resolve, shown};
+use crate::{
+    kubernetes::clients::present,
+    system::{command::Tools, paths::Paths, resolve, shown},
+};
 
 /// Where a webhook is called.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! Scheduled backups that are missing or have failed.
 
 use super::{Problem, ProblemKind};
-use crate::{Intent, Observation, schedule::BackupSchedule};
+use crate::{Intent, Observation, spec::schedule::BackupSchedule};
 
 pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
     if intent.spec.backups.is_none() && seen.backup_schedule(&intent.spec).is_none() {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Problem, ProblemKind};
 use crate::{
     Intent, NodeName, Observation,
-    certificates::{KUBERNETES, RENEWABLE, SERVING},
+    control_plane::certificates::{KUBERNETES, RENEWABLE, SERVING},
 };
 
 /// A certificate that is valid for fewer days is a problem. kubeadm issues leaf certificates for a year.

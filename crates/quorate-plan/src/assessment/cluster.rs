@@ -10,7 +10,7 @@ use crate::{
     NodeName, Quorum,
     kubeadm::KUBE_PROXY,
     observation::{ApiView, Node, Owner},
-    seen::{Missing, Why},
+    primitives::seen::{Missing, Why},
     spec::Cni,
     state::ADOPTED,
 };

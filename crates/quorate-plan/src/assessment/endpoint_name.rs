@@ -6,7 +6,7 @@ use super::{Judge, Problem, ProblemKind};
 use crate::{
     NodeName,
     observation::{EndpointAnswer, EndpointView},
-    seen::Missing,
+    primitives::seen::Missing,
     spec::BalancerSpec,
 };
 
@@ -98,8 +98,8 @@ impl Judge<'_> {
     /// Reports hosts whose clients fail together with one control-plane node, because the endpoint's name points to that node.
     pub(super) fn bypasses(&mut self) {
         let spec = &self.intent.spec;
-        let (name, declared) = (&spec.endpoint.host, crate::bypass::declared(spec));
-        for (node, bypass) in crate::bypass::found(self.intent, self.seen) {
+        let (name, declared) = (&spec.endpoint.host, crate::derived::bypass::declared(spec));
+        for (node, bypass) in crate::derived::bypass::found(self.intent, self.seen) {
             self.problem(
                 ProblemKind::EndpointName,
                 &node,

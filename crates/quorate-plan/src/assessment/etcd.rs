@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use super::{Judge, Problem, ProblemKind, names};
 use crate::{
     MemberId, NodeName, Observation, Spec,
+    derived::{
+        health::{host_of, moved_member},
+        next_boot::is_own,
+        quorum::{Quorum, needed},
+    },
     guard::{QUOTA_PERCENT_MAX, near_quota},
-    health::{host_of, moved_member},
-    next_boot::is_own,
     observation::Member,
-    quorum::{Quorum, needed},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// Whether etcd is known to accept no writes. A voter whose host does not respond to the operator may be healthy.

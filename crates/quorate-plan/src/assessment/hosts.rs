@@ -3,12 +3,13 @@
 use super::{Judge, Problem, ProblemKind};
 use crate::{
     NodeName, Quorum,
-    guard::{DISK_FREE_MIN, free_for_etcd},
-    health::{Account, host_account, kubelet_account, member_of, peers_account},
-    next_boot::{self, Fault, Source},
+    derived::{
+        health::{Account, host_account, kubelet_account, member_of, peers_account},
+        next_boot::{self, Fault, Source},
+    },
+    guard::{DISK_FREE_MIN, free_for_etcd, sandbox_image},
     observation::{FileFault, HostFacts},
-    sandbox_image,
-    seen::{Missing, Why},
+    primitives::seen::{Missing, Why},
 };
 
 /// With less free space, a node can hardly pull an image or write a log, in bytes.

@@ -1,7 +1,7 @@
 //! An endpoint that kube-vip moves only survives on nodes that run it.
 
 use super::{Judge, Problem, ProblemKind, names};
-use crate::{NodeName, Observation, Spec, kube_vip::KubeVip};
+use crate::{NodeName, Observation, Spec, control_plane::kube_vip::KubeVip};
 
 /// The kube-vip whose address the nodes use for the endpoint.
 fn of_endpoint<'a>(spec: &Spec, seen: &'a Observation) -> Option<&'a KubeVip> {

@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::hosts::too_little_for_etcd;
 use crate::{
-    Intent, NodeName, Observation, Quorum, bypass, next_boot,
+    Intent, NodeName, Observation, Quorum,
+    derived::{bypass, next_boot},
     observation::{StaticPod, Target},
+    primitives::votes,
     spec::BalancerSpec,
-    votes,
 };
 
 /// A role of the control plane, and the nodes that have it now.

@@ -3,7 +3,7 @@
 use quorate_base::{releases, utc};
 use serde::Serialize;
 
-use crate::{Observation, Spec, version::Version};
+use crate::{Observation, Spec, primitives::version::Version};
 
 /// About the time from one minor version to the next.
 const WARNING_DAYS: i64 = 90;

@@ -205,8 +205,11 @@ impl Fault {
         match self.effect() {
             Effect::PowerOff(hosts) => {
                 hosts
-                    > crate::votes::tolerance(spec.control_plane.len(), spec.control_plane.len())
-                        .max(1)
+                    > crate::primitives::votes::tolerance(
+                        spec.control_plane.len(),
+                        spec.control_plane.len(),
+                    )
+                    .max(1)
             }
             effect => effect == Effect::Quota,
         }

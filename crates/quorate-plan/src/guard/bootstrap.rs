@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::EVIDENCE_AGE_MAX;
 use crate::{
     NodeName, Observation,
+    derived::quorum::needed,
     observation::{Bootstrap, HostFacts},
-    quorum::needed,
+    primitives::seen::Missing,
     refusal::Refusal,
-    seen::Missing,
 };
 
 pub(super) fn judge(

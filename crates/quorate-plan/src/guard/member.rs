@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use super::{EVIDENCE_AGE_MAX, remaining, versions::Doing};
 use crate::{
     MemberId, NodeName, Observation,
-    change::Change,
-    dry_run,
-    health::{Condition, host_of},
+    control_plane::change::Change,
+    derived::{
+        dry_run,
+        health::{Condition, host_of},
+        quorum::{Quorum, needed},
+    },
     intent::Acceptance,
     kubeadm::Peer,
-    quorum::{Quorum, needed},
+    primitives::seen::Missing,
     refusal::Refusal,
-    seen::Missing,
 };
 
 /// Judges the addition of a voter. The quorum does not change until the learner is promoted. From then on it counts as a voter that may fail at any

@@ -1,11 +1,14 @@
 //! Guards, with one file for each kind of change. A guard calculates the state of the cluster after the change and judges that. It refuses the change
 //! if a fact that it needs was not observed. Start at [`permit`].
 
+pub mod admit;
 mod bootstrap;
 mod member;
+pub(crate) mod peer_observations;
 mod remaining;
 pub(crate) mod restore;
 mod runtime;
+pub(crate) mod sandbox_image;
 mod successor;
 mod target;
 mod versions;
@@ -25,13 +28,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     NodeName, Observation,
-    change::{Change, Permit},
+    control_plane::change::{Change, Permit},
+    derived::quorum::Quorum,
     intent::Acceptance,
     kubeadm::Peer,
     observation::{EtcdVolume, VolumeContent},
-    quorum::Quorum,
+    primitives::seen::Missing,
     refusal::Refusal,
-    seen::Missing,
 };
 
 /// Maximum age of an observation that a guard accepts. A run observes the cluster again before every stage, which takes seconds. One minute is enough

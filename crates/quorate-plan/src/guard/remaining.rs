@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use super::versions::{self, Doing};
 use crate::{
     MemberId, NodeName, Observation,
-    health::host_of,
+    derived::{health::host_of, quorum::Quorum},
     intent::Acceptance,
     observation::{EtcdView, HostFacts},
-    quorum::Quorum,
     refusal::Refusal,
 };
 

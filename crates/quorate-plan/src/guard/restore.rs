@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::{bootstrap::fresh, quorum};
 use crate::{
     Acceptance, NodeName, Observation, Refusal,
+    control_plane::restore::{Restore, RestorePhase},
     observation::Power,
-    restore::{Restore, RestorePhase},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// Whether hosts may enter `phase`.

@@ -3,10 +3,10 @@
 
 use crate::{
     NodeName, Observation,
-    change::{Change, Permit},
-    quorum::Quorum,
+    control_plane::change::{Change, Permit},
+    derived::quorum::Quorum,
+    primitives::seen::Missing,
     refusal::Refusal,
-    seen::Missing,
 };
 
 /// Whether the container runtime of that host runs a voting etcd member. Initial members do not count before the bootstrap is finished, because the

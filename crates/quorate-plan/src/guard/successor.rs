@@ -1,8 +1,8 @@
 //! Guard for a removal that leaves two voters. Two voters tolerate no failure, so the cluster must not stay in that state.
 
 use crate::{
-    MemberId, NodeName, Observation, change::Change, quorum::Quorum, refusal::Refusal,
-    seen::Missing, step::PlanChange,
+    MemberId, NodeName, Observation, control_plane::change::Change, derived::quorum::Quorum,
+    primitives::seen::Missing, refusal::Refusal, step::PlanChange,
 };
 
 /// The number of voters that a cluster must not stay with.
@@ -55,17 +55,16 @@ pub(super) fn judge(
 /// Whether `next` is another voter. Then it is removed next, which leaves one voter.
 fn is_voter(seen: &Observation, quorum: &Quorum, next: &NodeName, leaving: MemberId) -> bool {
     quorum.voters().any(|(id, member)| {
-        *id != leaving && crate::health::host_of(seen, *id, member).as_ref() == Some(next)
+        *id != leaving && crate::derived::health::host_of(seen, *id, member).as_ref() == Some(next)
     })
 }
 
 /// Whether `next` is the host of the member that leaves. Then the host joins again. Its current data is not needed, and if it does not respond,
 /// nothing is lost, because its member did not count.
 fn leaves_itself(seen: &Observation, quorum: &Quorum, next: &NodeName, leaving: MemberId) -> bool {
-    quorum
-        .members
-        .get(&leaving)
-        .is_some_and(|member| crate::health::host_of(seen, leaving, member).as_ref() == Some(next))
+    quorum.members.get(&leaving).is_some_and(|member| {
+        crate::derived::health::host_of(seen, leaving, member).as_ref() == Some(next)
+    })
 }
 
 /// What a host still lacks to join within seconds. `None`: nothing.

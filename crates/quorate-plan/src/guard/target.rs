@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use super::{EVIDENCE_AGE_MAX, serves_at};
 use crate::{
-    NodeName, Observation, observation::Target, refusal::Refusal, seen::Missing, state::InfraState,
+    NodeName, Observation, observation::Target, primitives::seen::Missing, refusal::Refusal,
+    state::InfraState,
 };
 
 /// Whether the operator's machine may call the provider for that end state now, according to the latest observation.

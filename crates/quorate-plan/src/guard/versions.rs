@@ -5,7 +5,7 @@
 
 use quorate_base::releases::KNOWN_BAD;
 
-use crate::version::Version;
+use crate::primitives::version::Version;
 
 /// The planned membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

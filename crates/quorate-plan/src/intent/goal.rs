@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, HostCommand};
 use crate::{
-    MemberId, NodeName, backup::BackupDescription, certificates::SignedCertificate,
-    restore::Restore, schedule::BackupSchedule,
+    MemberId, NodeName,
+    backup::BackupDescription,
+    control_plane::{certificates::SignedCertificate, restore::Restore},
+    spec::schedule::BackupSchedule,
 };
 
 /// The goal of a command. Each goal has its own file in [`crate::planner`].
@@ -98,7 +100,7 @@ pub enum Goal {
     /// The control-plane nodes run with these timers, and all nodes with the settings of the file.
     Tune {
         /// The flags that set them.
-        flags: crate::timers::TimerFlags,
+        flags: crate::control_plane::timers::TimerFlags,
     },
     /// All nodes run the Kubernetes version of the file.
     #[serde(rename_all = "camelCase")]

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{ApiConversion, Compatibility, Readyz};
 use crate::{
     MemberId, NodeName,
-    kubeadm_config::KubeadmConfig,
-    seen::{Missing, Seen},
+    control_plane::kubeadm_config::KubeadmConfig,
+    primitives::seen::{Missing, Seen},
 };
 
 /// etcd as one member reports it.

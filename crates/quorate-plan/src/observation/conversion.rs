@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::{HostFacts, Readyz};
 use crate::{
     Intent, Spec,
-    adopted::Adopted,
-    inheritance,
+    control_plane::{adopted::Adopted, inheritance},
     intent::Observing,
-    secrets,
-    seen::{Missing, Seen},
+    primitives::{
+        secrets,
+        seen::{Missing, Seen},
+    },
 };
 
 /// What to observe for a conversion.
@@ -208,7 +209,7 @@ pub struct ApiConversion {
     #[serde(default = "super::nothing_yet")]
     pub sockets: Seen<BTreeMap<String, String>>,
     /// Labels (`env=prod`) and taints (`env=prod:NoSchedule`) that an administrator gave to a control-plane node, by node name. Those that describe
-    /// the machine or its place, and those that the cluster sets itself, are not included: see [`crate::inheritance::MARKS`].
+    /// the machine or its place, and those that the cluster sets itself, are not included: see [`crate::control_plane::inheritance::MARKS`].
     #[serde(default = "super::nothing_yet")]
     pub marks: Seen<BTreeMap<String, BTreeSet<String>>>,
 }

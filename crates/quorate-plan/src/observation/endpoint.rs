@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use serde::{Deserialize, Serialize};
 
 use super::Readyz;
-use crate::seen::{Missing, Seen};
+use crate::primitives::seen::{Missing, Seen};
 
 /// The endpoint as one host sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

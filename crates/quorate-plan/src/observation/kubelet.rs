@@ -1,11 +1,11 @@
-//! The settings of a host's kubelet, as far as [`crate::inheritance`] knows them. The values of all other arguments and fields never leave the host.
+//! The settings of a host's kubelet, as far as [`crate::control_plane::inheritance`] knows them. The values of all other arguments and fields never leave the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{
+use crate::control_plane::{
     adopted::canonical,
     inheritance::{self, KUBELET, KUBELET_CONFIGURATION, Origin},
 };

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{HostFacts, Observation};
 use crate::{
-    Missing, NodeName, Seen, Spec, schedule::BackupSummary, settings::Settings, version::Version,
+    Missing, NodeName, Seen, Spec, control_plane::settings::Settings, primitives::version::Version,
+    spec::schedule::BackupSummary,
 };
 
 /// The state of a host's maintenance.

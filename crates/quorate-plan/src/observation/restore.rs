@@ -3,9 +3,9 @@
 use super::{HostFacts, Observation};
 use crate::{
     Goal, NodeName, Spec,
-    restore::{Restore, RestorePhase, RestoreRecord},
-    schedule::{BackupSchedule, BackupSummary},
-    seen::Missing,
+    control_plane::restore::{Restore, RestorePhase, RestoreRecord},
+    primitives::seen::Missing,
+    spec::schedule::{BackupSchedule, BackupSummary},
 };
 
 impl HostFacts {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::seen::{Missing, Seen};
+use crate::primitives::seen::{Missing, Seen};
 
 /// The state of a static pod, as its host observes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

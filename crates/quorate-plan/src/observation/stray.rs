@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Observation;
 use crate::{
     NodeName,
-    seen::{Missing, Seen, Why},
+    primitives::seen::{Missing, Seen, Why},
 };
 
 impl Observation {

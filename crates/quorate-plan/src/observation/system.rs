@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use serde::{Deserialize, Serialize};
 
 use super::{HostFacts, Observation};
-use crate::{Missing, NodeName, kube_vip::KubeVip};
+use crate::{Missing, NodeName, control_plane::kube_vip::KubeVip};
 
 /// The parts of the operating system in which servers differ.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

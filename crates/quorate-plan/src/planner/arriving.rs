@@ -3,10 +3,10 @@
 
 use crate::{
     Goal, Intent, NodeName, Observation, Planning,
+    derived::quorum::Quorum,
     plan::{Plan, Waiting},
-    quorum::Quorum,
+    primitives::seen::{Seen, Why},
     refusal::RefusalCode,
-    seen::{Seen, Why},
     step::Place,
 };
 

@@ -3,7 +3,7 @@
 use super::{draft::Draft, preflight};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning,
-    schedule::BackupSchedule,
+    spec::schedule::BackupSchedule,
     state,
     step::{Reason, Step},
 };
@@ -109,6 +109,6 @@ pub(super) fn etcdutl(seen: &Observation, node: &NodeName, etcd: &str) -> Option
         .host(node)
         .and_then(|facts| facts.machine.get())
         .is_ok_and(|machine| !machine.lacks_etcdutl);
-    let image = crate::image::with_etcdutl(etcd).filter(|_| !has_own)?;
+    let image = crate::primitives::image::with_etcdutl(etcd).filter(|_| !has_own)?;
     Some(state::Images::pulled(&image))
 }

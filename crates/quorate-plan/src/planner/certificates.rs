@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{draft::Draft, existing, lost, preflight};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal, Spec,
-    certificates::{RENEWABLE, SignedCertificate},
-    next_boot,
+    control_plane::certificates::{RENEWABLE, SignedCertificate},
+    derived::next_boot,
     observation::HostFacts,
     state,
     step::{Place, Reason, Step},

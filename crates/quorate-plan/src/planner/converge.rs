@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 use super::{backups, draft::Draft, lost, preflight, remove_worker, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
-    change::Change,
+    control_plane::change::Change,
+    derived::quorum::Quorum,
     kubeadm::{ClusterSettings, Peer},
     observation::Bootstrap,
-    quorum::Quorum,
-    seen::Missing,
+    primitives::seen::Missing,
     spec::Cni,
     state::{self, HostState, InfraState, PodNetwork},
     step::{Ensure, Place, Reason, SecretTransfer, Step},
@@ -400,7 +400,7 @@ impl<'a> Convergence<'a> {
                 plugin: self.flannel_plugin(),
             }),
             Cni::Manifest { text, .. } => Some(PodNetwork::Manifest {
-                digest: crate::digest::digest(text),
+                digest: crate::primitives::digest::digest(text),
                 text: text.clone(),
             }),
             Cni::None => None,

@@ -19,12 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{converge::Convergence, draft::Draft, preflight, records, situation};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
-    adopted::Adopted,
+    control_plane::adopted::Adopted,
+    derived::quorum::Quorum,
     intent::Checkpoint,
     kubeadm::{ClusterSettings, KUBE_PROXY, Peer},
     observation::{ApiView, HostFacts, OriginalObjects},
-    quorum::Quorum,
-    seen::Missing,
+    primitives::seen::Missing,
     state::{self, HostState},
     step::{Reason, Step},
 };

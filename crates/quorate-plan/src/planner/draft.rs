@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     NodeName, Observation,
-    change::Change,
+    control_plane::change::Change,
     plan::{Plan, Planning, Stage, Waiting},
     refusal::Refusal,
     state::{self, HostState, InfraState, Status},

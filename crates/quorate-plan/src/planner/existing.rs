@@ -4,8 +4,11 @@ use quorate_base::releases::{self, JOINS_SINCE, SUPPORTED};
 
 use super::{converge::Convergence, draft::Draft, situation};
 use crate::{
-    Goal, NodeName, Observation, Quorum, Reason, Refusal, Spec, Step, address::EndpointName,
-    next_boot, spec::BalancerSpec, state, version::Version,
+    Goal, NodeName, Observation, Quorum, Reason, Refusal, Spec, Step,
+    derived::next_boot,
+    primitives::{address::EndpointName, version::Version},
+    spec::BalancerSpec,
+    state,
 };
 
 /// The cluster as it runs, if the file describes it after a conversion in which no node has joined yet.

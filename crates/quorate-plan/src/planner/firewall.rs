@@ -7,8 +7,10 @@ use std::{
 
 use crate::{
     Ensure, Goal, HostState, Intent, NodeName, Observation, Place, Plan, Refusal, Spec,
-    ports::{self, Probe, Protocol},
-    spec::Role,
+    spec::{
+        Role,
+        ports::{self, Probe, Protocol},
+    },
     state::PortsOpened,
 };
 

@@ -5,10 +5,12 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::draft::Draft;
 use crate::{
     Goal, Intent, MemberId, NodeName, Observation, Refusal,
-    health::{Account, Condition, host_of, peers_account},
+    derived::{
+        health::{Account, Condition, host_of, peers_account},
+        quorum::Quorum,
+    },
     observation::{HostFacts, Member},
-    quorum::Quorum,
-    seen::Missing,
+    primitives::seen::Missing,
     step::Reason,
 };
 
@@ -49,7 +51,7 @@ pub(super) enum Departure {
 /// Why a node is removed although its host does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Silent {
-    /// Several observations show that it is dead: see [`crate::health`].
+    /// Several observations show that it is dead: see [`crate::derived::health`].
     Dead,
     /// The address of its host is unknown.
     Unreached,
@@ -233,14 +235,14 @@ fn name_of(
             if is_replaced && has_left {
                 return Ok(Some(name));
             }
-            let departure = match has_left {
+            let advice = match has_left {
                 true => format!("`quorate replace {name}` joins it at that address"),
                 false => format!("stop etcd at the old address, then run `quorate replace {name}`"),
             };
             Err(Refusal::Unchangeable {
                 what: format!("the address of {name}"),
                 is: list(&addresses(&member.peer_urls)),
-                wanted: format!("{}: {way}", machine.address),
+                wanted: format!("{}: {advice}", machine.address),
             })
         }
         None => Ok(Some(name)),

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use super::{converge::Convergence, draft::Draft, preflight, rolling, situation};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal, Spec,
-    change::Change,
+    control_plane::change::Change,
+    derived::next_boot::{self, Fault, Source, is_own},
     guard,
     kubeadm::ClusterSettings,
-    next_boot::{self, Fault, Source, is_own},
     observation::{FileKind, HostFacts},
+    primitives::version::Version,
     state::{self, HostState},
     step::{Reason, SecretTransfer, Step},
-    version::Version,
 };
 
 /// `None`: no node has lost anything that this plan can restore.

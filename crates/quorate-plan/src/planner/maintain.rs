@@ -14,7 +14,7 @@ use super::{
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
     intent::{Goal, HostCommand},
-    seen::Missing,
+    primitives::seen::Missing,
     state,
     step::Reason,
 };

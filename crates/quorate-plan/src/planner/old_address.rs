@@ -13,7 +13,7 @@ use crate::{
     Intent, Observation, Planning, Refusal,
     kubeadm::Peer,
     observation::{ConnectedClient, HostFacts, OldAddress, OldAddressRule},
-    seen::Missing,
+    primitives::seen::Missing,
     spec::BalancerSpec,
     step::Reason,
 };

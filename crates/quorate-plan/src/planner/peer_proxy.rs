@@ -10,10 +10,10 @@ use super::{
 };
 use crate::{
     NodeName, Refusal,
+    control_plane::timers::{PEER_CA_FILE, TimerFlags},
     observation::Manifest,
+    primitives::version::Version,
     state,
-    timers::{PEER_CA_FILE, TimerFlags},
-    version::Version,
 };
 
 const API_SERVER: &str = "kube-apiserver";
@@ -89,7 +89,9 @@ impl<'a> PeerProxy<'a> {
                 || {
                     format!(
                         "{}/{CLUSTER_CA}",
-                        folder.as_deref().unwrap_or(crate::adopted::CERTIFICATES)
+                        folder
+                            .as_deref()
+                            .unwrap_or(crate::control_plane::adopted::CERTIFICATES)
                     )
                 },
                 str::to_owned,

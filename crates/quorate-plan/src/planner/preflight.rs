@@ -8,12 +8,13 @@ use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     observation::{Cgroup, HostFacts, Machine, Power, Unit, VolumeContent},
     plan::Waiting,
-    ports,
-    seen::{Missing, Seen},
-    spec::Role,
+    primitives::{
+        seen::{Missing, Seen},
+        version::Version,
+    },
+    spec::{Role, ports},
     state::InfraState,
     step::{Ensure, Place, Reason, Step},
-    version::Version,
 };
 
 /// Number of processors that kubeadm requires for a control-plane node.

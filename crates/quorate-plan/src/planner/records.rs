@@ -7,7 +7,8 @@ use std::{
 };
 
 use crate::{
-    Intent, NodeName, Observation, Refusal, kubeadm::Peer, seen::Missing, spec::BalancerSpec,
+    Intent, NodeName, Observation, Refusal, kubeadm::Peer, primitives::seen::Missing,
+    spec::BalancerSpec,
 };
 
 /// Until a second control-plane node votes, the name may only have the record of the original one. Connections to a node that does not serve yet

@@ -3,7 +3,9 @@
 
 use super::{replace, rolling::asked};
 use crate::{
-    Intent, NodeName, Observation, Planning, Quorum, Spec, health::member_of, state, state::Status,
+    Intent, NodeName, Observation, Planning, Quorum, Spec,
+    derived::health::member_of,
+    state::{self, Status},
     step::Reason,
 };
 

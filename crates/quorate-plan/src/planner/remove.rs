@@ -10,8 +10,7 @@ use super::{
 };
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
-    health::member_of,
-    quorum::Quorum,
+    derived::{health::member_of, quorum::Quorum},
     spec::{Provider, Spec},
     step::Reason,
 };

@@ -12,10 +12,12 @@ use super::{
 };
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal,
-    health::{Account, Condition, kubelet_lives, moved_member},
+    derived::{
+        health::{Account, Condition, kubelet_lives, moved_member},
+        quorum::Quorum,
+    },
     kubeadm::Peer,
-    quorum::Quorum,
-    seen::Missing,
+    primitives::seen::Missing,
     state::{self, HostState},
     step::{Reason, Step},
 };

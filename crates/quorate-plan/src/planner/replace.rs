@@ -12,11 +12,10 @@ use super::{
 };
 use crate::{
     Intent, MemberId, NodeName, Observation, Planning, Refusal, Spec,
-    health::{member_of, moved_member},
+    derived::health::{member_of, moved_member},
     observation::Power,
-    seen::Seen,
+    primitives::{seen::Seen, version::Version},
     step::Reason,
-    version::Version,
 };
 
 /// `with` joins, then `node` is removed. If `node` is already dead, it is removed first.

@@ -9,7 +9,8 @@ use super::{
     situation,
 };
 use crate::{
-    Intent, NodeName, Observation, Refusal, health::member_of, observation::Power, step::Reason,
+    Intent, NodeName, Observation, Refusal, derived::health::member_of, observation::Power,
+    step::Reason,
 };
 
 /// `with` joins, and gets the pods of `node` once it is Ready.

@@ -17,16 +17,18 @@ use super::{
     preflight, situation,
 };
 use crate::{
-    Goal, Intent, NodeName, Observation, Planning, Refusal,
+    Intent, NodeName, Observation, Planning, Refusal,
     backup::BackupDescription,
-    change::Change,
-    dry_run,
+    control_plane::{
+        change::Change,
+        restore::{Restore, RestorePhase},
+    },
+    derived::dry_run,
     guard::restore::{continuable, has_control_plane, is_off, unconfirmed},
     kubeadm::Peer,
     observation::HostFacts,
+    primitives::seen::Missing,
     refusal::RefusalCode,
-    restore::{Restore, RestorePhase},
-    seen::Missing,
     state::{self, HostState, Status},
     step::{Reason, Step},
 };

@@ -5,10 +5,10 @@ use std::num::NonZeroUsize;
 use super::{converge::Convergence, draft::Draft, leaving_node::LeavingNode};
 use crate::{
     Goal, Intent, NodeName, Refusal, Spec,
-    change::Change,
-    guard, next_boot,
+    control_plane::change::Change,
+    derived::next_boot,
+    guard::{self, sandbox_image},
     observation::UpgradeRecord,
-    sandbox_image,
     state::{self, HostState, Status},
     step::{Reason, Step},
 };

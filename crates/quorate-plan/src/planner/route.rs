@@ -8,10 +8,12 @@ use quorate_base::releases::{NEEDS_CONTAINERD_2_SINCE, POD_NETWORKS, REFUSES_CGR
 use super::{existing, other_runtime, preflight, upgrade_etcd};
 use crate::{
     Goal, Intent, Missing, NodeName, Observation, Refusal,
-    image::{self, Image},
     observation::{Cgroup, Compatibility},
+    primitives::{
+        image::{self, Image},
+        version::Version,
+    },
     spec::Cni,
-    version::Version,
 };
 
 /// One operation of an upgrade.

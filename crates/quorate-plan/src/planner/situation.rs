@@ -7,17 +7,20 @@ use std::{
 
 use crate::{
     Goal, Intent, NodeName, Observation, Refusal, Spec,
-    adopted::Adopted,
+    control_plane::{
+        adopted::Adopted,
+        settings::{API_SERVER, ByHand},
+    },
+    derived::{next_boot, quorum::Quorum},
     guard::EARLIER_VOLUME,
-    image,
     kubeadm::ClusterSettings,
-    next_boot,
     observation::{Bootstrap, FileKind, HostFacts, MachineKind, VolumeContent},
-    quorum::Quorum,
-    seen::{Missing, Seen},
-    settings::{API_SERVER, ByHand},
+    primitives::{
+        image,
+        seen::{Missing, Seen},
+        version::Version,
+    },
     spec::{BringUp, Role},
-    version::Version,
 };
 
 /// The properties of the machines. The provider reports them before the machines exist. Without a provider, the first control-plane node that was
@@ -147,7 +150,7 @@ pub(super) fn settings(
     let mut timers = spec.timers.flags();
     let (wanted, mut extra) = (
         &spec.settings.components,
-        crate::settings::Settings::default(),
+        crate::control_plane::settings::Settings::default(),
     );
     for name in wanted.0.keys() {
         extra.copy(name, wanted);

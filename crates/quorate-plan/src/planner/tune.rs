@@ -11,11 +11,13 @@ use super::{
 };
 use crate::{
     Goal, Intent, Missing, NodeName, Observation, Planning, Reason, Refusal, Spec,
+    control_plane::{
+        settings::Settings,
+        timers::{EtcdTimers, EtcdTimersSpec, TimerFlags},
+    },
     guard::near_quota,
     observation::EtcdView,
-    settings::Settings,
     state,
-    timers::{EtcdTimers, EtcdTimersSpec, TimerFlags},
 };
 
 impl Goal {
@@ -135,7 +137,7 @@ fn add(
 
 /// Refuses new names for the API server's certificate on a host that cannot issue it.
 fn can_add_names(seen: &Observation, state: &state::Tuned) -> Result<(), Refusal> {
-    use crate::certificates::{KUBERNETES, SERVING};
+    use crate::control_plane::certificates::{KUBERNETES, SERVING};
     let node = &state.node.name;
     // The step itself refuses a host that was not observed.
     if let Ok(pki) = seen.host(node).and_then(|facts| facts.pki.get())

@@ -11,10 +11,9 @@ use super::{
 };
 use crate::{
     Intent, Observation, Planning, Refusal,
-    quorum::Quorum,
-    seen::Missing,
-    state::literal,
-    state::{self, HostState},
+    derived::quorum::Quorum,
+    primitives::seen::Missing,
+    state::{self, HostState, literal},
     step::Reason,
 };
 

@@ -15,13 +15,13 @@ use super::{
 };
 use crate::{
     Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal, Spec,
-    certificates::{ETCD, FRONT_PROXY, KUBERNETES},
+    control_plane::certificates::{ETCD, FRONT_PROXY, KUBERNETES},
+    derived::quorum::Quorum,
     kubeadm::Peer,
     observation::{StaticPod, UpgradePart},
-    quorum::Quorum,
+    primitives::version::Version,
     state,
     step::Reason,
-    version::Version,
 };
 
 /// Number of minor versions by which a kubelet may be older than the API servers.

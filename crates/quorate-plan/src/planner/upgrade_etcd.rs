@@ -12,9 +12,11 @@ use super::{
 };
 use crate::{
     Goal, Intent, Missing, Observation, Reason, Refusal, Spec,
-    image::{self, Image},
+    primitives::{
+        image::{self, Image},
+        version::Version,
+    },
     state,
-    version::Version,
 };
 
 /// The image of an interrupted run.

@@ -8,7 +8,7 @@ use super::{
     read::Read,
     yaml::{Node, Value},
 };
-use crate::{diagnostic::Code, schedule::BackupSchedule};
+use crate::{primitives::diagnostic::Code, spec::schedule::BackupSchedule};
 
 /// The schedule, in which the recipients may be missing.
 pub(super) fn check(findings: &mut Findings<'_>, keys: Backups) -> BackupSchedule {

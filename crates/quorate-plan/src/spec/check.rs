@@ -12,7 +12,7 @@ use super::{
     nets,
     raw::{At, CniKey, File, Host, Key, ProviderKind},
 };
-use crate::{ClusterName, diagnostic::Code, spec::raw};
+use crate::{ClusterName, primitives::diagnostic::Code, spec::raw};
 
 /// The Kubernetes version, if the file has none.
 const KUBERNETES: &str = "1.35.4";

@@ -10,7 +10,7 @@ use super::{
     read::{Read, is_short, missing_key, present, shown},
     yaml::{Node, Value},
 };
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// Maximum length of a repository's address, in bytes.
 const REPOSITORY_BYTES_MAX: usize = 500;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{findings::Findings, read::At};
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// Maximum length of a device's name, in bytes. Names from udev have fewer than 120.
 const NAME_BYTES_MAX: usize = 255;

@@ -9,7 +9,7 @@ use super::{
     findings::Findings,
     raw::{At, Drill},
 };
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// What the file says about drills.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -12,7 +12,10 @@ use super::{
     nets::Nets,
     raw::{self, At, BalancerKind, BalancerOn, HostsFile, ProviderKind},
 };
-use crate::{ClusterName, address::EndpointName, diagnostic::Code};
+use crate::{
+    ClusterName,
+    primitives::{address::EndpointName, diagnostic::Code},
+};
 
 /// The port of kube-apiserver, which users expect.
 const PORT: u16 = 6443;

@@ -7,7 +7,7 @@ use super::{
     read::{Read, missing_key, present, shown, unknown_key, word},
     yaml::{Node, Value},
 };
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// Reads the keys of a file. `None`: the file is no cluster file, and only that is reported.
 pub(super) fn read(findings: &mut Findings<'_>, root: &Node) -> Option<File> {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::diagnostic::{Also, Code, Diagnostic, Severity, hide_credentials};
+use crate::primitives::diagnostic::{Also, Code, Diagnostic, Severity, hide_credentials};
 
 /// Maximum number of reported messages of one severity. Nobody reads more at a time, and each message costs a pass through the text.
 const TOLD_MAX: usize = 20;

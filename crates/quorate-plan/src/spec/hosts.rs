@@ -15,9 +15,11 @@ use super::{
 };
 use crate::{
     NodeName,
-    diagnostic::{Also, Code, Diagnostic},
-    name::NameError,
-    votes,
+    primitives::{
+        diagnostic::{Also, Code, Diagnostic},
+        name::NameError,
+        votes,
+    },
 };
 
 /// A group of hosts: its key, and the rules for names and addresses of local hosts.

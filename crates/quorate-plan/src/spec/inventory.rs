@@ -8,7 +8,7 @@ use super::{
     hosts::no_meaning,
     raw::{At, Balancer, BalancerKind, ControlPlane, Endpoint, Host, Key, Workers},
 };
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// Terraform's output about a cluster. Its texts are checked like those in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,8 +17,11 @@ mod nets;
 mod network;
 mod packages;
 pub mod parse;
+pub mod ports;
 mod raw;
 mod read;
+pub mod s3_url;
+pub mod schedule;
 mod settings;
 mod system;
 mod target_group;
@@ -34,8 +37,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClusterName, NodeName, address::EndpointName, address::Peer, schedule::BackupSchedule,
-    settings::SettingsSpec, timers::TimersSpec,
+    ClusterName, NodeName,
+    control_plane::{settings::SettingsSpec, timers::TimersSpec},
+    primitives::address::{EndpointName, Peer},
+    spec::schedule::BackupSchedule,
 };
 
 pub use device::EtcdDevice;

@@ -8,7 +8,7 @@ use super::{
     network::{Net, NetError, unusable},
     raw::{self, At, CniKey},
 };
-use crate::diagnostic::{Also, Code};
+use crate::primitives::diagnostic::{Also, Code};
 
 /// Default network of local hosts. It is inside 10.0.0.0/8, and avoids the networks that Docker, libvirt, Flannel and kubeadm use.
 const SUBNET: &str = "10.177.64.0/24";

@@ -3,7 +3,7 @@
 //! reported together.
 
 use super::{check, file, findings::Findings, inventory::Inventory, yaml};
-use crate::{Spec, diagnostic::Diagnostic};
+use crate::{Spec, primitives::diagnostic::Diagnostic};
 
 /// Reads a cluster file. `file` is its name in messages. The result includes warnings about things that work, but that its author should know.
 ///

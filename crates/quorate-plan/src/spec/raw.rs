@@ -18,7 +18,7 @@ use super::{
     read::{Group, Read, word},
     yaml::Node,
 };
-use crate::timers::EtcdTimersSpec;
+use crate::control_plane::timers::EtcdTimersSpec;
 
 impl<T: JsonSchema> JsonSchema for At<T> {
     fn inline_schema() -> bool {

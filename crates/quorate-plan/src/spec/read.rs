@@ -14,7 +14,7 @@ use super::{
     findings::{Findings, nearest},
     yaml::{Entry, Node, Value},
 };
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// A value, with its position in the text in bytes.
 #[derive(Clone, Debug)]

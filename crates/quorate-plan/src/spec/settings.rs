@@ -10,9 +10,11 @@ use super::{
     yaml::{Node, Value},
 };
 use crate::{
-    diagnostic::Code,
-    inheritance::KUBELET,
-    settings::{API_SERVER, AUDIT_LOGS, SettingsSpec, place, reserved::objection},
+    control_plane::{
+        inheritance::KUBELET,
+        settings::{API_SERVER, AUDIT_LOGS, SettingsSpec, place, reserved::objection},
+    },
+    primitives::diagnostic::Code,
 };
 
 pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpec {

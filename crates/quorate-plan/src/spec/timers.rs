@@ -11,8 +11,8 @@ use super::{
     yaml::{Node, Value},
 };
 use crate::{
-    diagnostic::Code,
-    timers::{EtcdTimers, EtcdTimersSpec, TimersSpec},
+    control_plane::timers::{EtcdTimers, EtcdTimersSpec, TimersSpec},
+    primitives::diagnostic::Code,
 };
 
 pub(super) fn check(

@@ -7,7 +7,7 @@ use std::ops::Range;
 use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, Span};
 
 use super::findings::Findings;
-use crate::diagnostic::Code;
+use crate::primitives::diagnostic::Code;
 
 /// Maximum length of a cluster file in bytes. A hundred hosts need 10 KiB.
 const BYTES_MAX: usize = 1 << 20;

@@ -4,7 +4,7 @@ use super::Differences;
 use crate::{
     Observation,
     observation::{ApiView, Owner},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// The API as an API server reports it. If no API server runs yet, adds that as a difference and returns `None`.

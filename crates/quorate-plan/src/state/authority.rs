@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, observation::Bootstrap};
+use crate::{NodeName, Observation, control_plane::change::Change, observation::Bootstrap};
 
 /// The host has the complete CA set: cluster, front proxy, etcd, service accounts. The host creates it, or gets a copy from another host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, observation::Bootstrap};
+use crate::{NodeName, Observation, control_plane::change::Change, observation::Bootstrap};
 
 /// The data of a failed bootstrap on this host is archived: etcd's data, certificates and keys. No process of the cluster runs. The host keeps its
 /// ownership marker, and its record of the bootstrap counts the restart.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, observation::HostFacts, seen::Missing};
+use crate::{NodeName, Observation, observation::HostFacts, primitives::seen::Missing};
 
 /// No bootstrap is in progress on this host: a majority of the initial members votes. An initial member that does not vote yet joins like any other
 /// node.

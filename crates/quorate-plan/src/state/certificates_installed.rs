@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, short};
-use crate::{NodeName, Observation, certificates::SignedCertificate, kubeadm::Peer};
+use crate::{NodeName, Observation, control_plane::certificates::SignedCertificate, kubeadm::Peer};
 
 /// The files of this host contain these certificates. Components that read them only when they start were restarted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

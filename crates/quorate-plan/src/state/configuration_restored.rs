@@ -9,7 +9,7 @@ use crate::{
     NodeName, Observation,
     kubeadm::Peer,
     observation::{HostFacts, OriginalObjects},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// `kubeadm-config` is the same as in the backup on this host.

@@ -11,7 +11,7 @@ use crate::{
     NodeName, Observation,
     kubeadm::Peer,
     observation::{EndpointName, HostConversion, HostFacts},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// The kubelet renews its lease every 10 s, and Kubernetes considers a node lost after 40 s without a renewal. The clocks of two hosts may differ by

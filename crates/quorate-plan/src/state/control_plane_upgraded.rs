@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
-    NodeName, Observation, dry_run::FILES, kubeadm::Peer, observation::UpgradePart,
-    version::Version,
+    NodeName, Observation, derived::dry_run::FILES, kubeadm::Peer, observation::UpgradePart,
+    primitives::version::Version,
 };
 
 /// etcd, API server, controller manager and scheduler run the staged images, and were healthy with them.

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    control_plane::restore::{Restore, RestorePhase},
     observation::{HostFacts, UpgradePart},
-    restore::{Restore, RestorePhase},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// The sentence of an end state that was observed as reached.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
-    change::Change,
+    control_plane::change::Change,
     kubeadm::{ClusterSettings, Peer},
 };
 

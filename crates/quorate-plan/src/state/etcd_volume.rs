@@ -7,7 +7,7 @@ use crate::{
     NodeName, Observation,
     kubeadm::Peer,
     observation::{EtcdVolume as Volume, VolumeContent, VolumeMark},
-    seen::Missing,
+    primitives::seen::Missing,
     spec::EtcdDevice,
 };
 

@@ -25,7 +25,7 @@ impl Images {
     pub fn pulled(image: &str) -> Self {
         Self {
             bundle: String::new(),
-            images: [crate::image::canonical(image)].into(),
+            images: [crate::primitives::image::canonical(image)].into(),
             of: None,
         }
     }

@@ -8,7 +8,7 @@ use super::{Difference, Differences};
 use crate::{
     NodeName, Observation,
     observation::{Power, Target},
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// An end state that the operator's machine reaches through the provider.

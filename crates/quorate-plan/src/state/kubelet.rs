@@ -7,7 +7,7 @@ use crate::{
     NodeName, Observation,
     kubeadm::{ClusterSettings, Peer},
     observation::HostFacts,
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// The kubelet runs with its configuration.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, kubeadm::Peer, next_boot, observation::FileKind};
+use crate::{NodeName, Observation, derived::next_boot, kubeadm::Peer, observation::FileKind};
 
 /// The kubelet has a kubeconfig and a certificate that has not expired. A control-plane node issues it, and a worker requests it with a bootstrap
 /// token.

@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     Checked, Components, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, api,
 };
-use crate::{NodeName, Observation, kubeadm::Peer, observation::UpgradePart, version::Version};
+use crate::{
+    NodeName, Observation, kubeadm::Peer, observation::UpgradePart, primitives::version::Version,
+};
 
 /// The new programs are installed, and the node was Ready with the new kubelet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{MemberId, NodeName, Observation, kubeadm::Peer, quorum::Quorum};
+use crate::{MemberId, NodeName, Observation, derived::quorum::Quorum, kubeadm::Peer};
 
 /// The etcd member on this host is not the leader. If it was, it transferred leadership itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, kubeadm::Peer, quorum::Quorum};
+use crate::{
+    NodeName, Observation, control_plane::change::Change, derived::quorum::Quorum, kubeadm::Peer,
+};
 
 /// etcd has a learner for that host. The voter on this host adds it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

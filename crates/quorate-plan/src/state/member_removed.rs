@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{MemberId, NodeName, Observation, quorum::Quorum};
+use crate::{MemberId, NodeName, Observation, derived::quorum::Quorum};
 
 /// etcd's member list does not contain that member, and etcd raises no alarm for it. The voter on this host removes it, and remains a member itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

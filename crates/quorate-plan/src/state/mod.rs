@@ -105,7 +105,10 @@ pub use infra::InfraState;
 pub use network::PodNetwork;
 
 use crate::{
-    MemberId, NodeName, Observation, change::Change, digest::short, kubeadm::Peer, seen::Missing,
+    MemberId, NodeName, Observation,
+    control_plane::change::Change,
+    kubeadm::Peer,
+    primitives::{digest::short, seen::Missing},
 };
 use difference::Differences;
 

@@ -98,6 +98,6 @@ pub enum PodNetwork {
 impl PodNetwork {
     /// The value that Quorate stores in the cluster after it has applied this network.
     pub fn digest(&self) -> String {
-        crate::digest::digest(self)
+        crate::primitives::digest::digest(self)
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, api};
-use crate::{NodeName, Observation, kubeadm::Peer, timers::PEER_CA_FILE};
+use crate::{NodeName, Observation, control_plane::timers::PEER_CA_FILE, kubeadm::Peer};
 
 /// `kubeadm-config` gives API servers `--peer-ca-file`, so that kubeadm keeps the flag. Quorate's notes record that all running ones have it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation, Spec,
-    digest::digest,
     kubeadm::Peer,
     observation::Firewall,
-    ports::{self, Protocol},
-    spec,
+    primitives::digest::digest,
+    spec::{
+        self,
+        ports::{self, Protocol},
+    },
 };
 
 /// An active firewalld or ufw has these rules, now and after a boot. No rule is removed.

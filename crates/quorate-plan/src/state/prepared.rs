@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
-    NodeName, Observation, Spec, next_boot,
+    NodeName, Observation, Spec,
+    derived::next_boot,
     observation::{FileKind, HostMark},
 };
 

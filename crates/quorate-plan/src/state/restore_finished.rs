@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
-    restore::{Restore, RestorePhase},
+    control_plane::restore::{Restore, RestorePhase},
 };
 
 /// The host has recorded the end of the restore.

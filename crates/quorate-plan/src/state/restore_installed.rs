@@ -5,9 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
-    change::Change,
+    control_plane::{
+        change::Change,
+        restore::{Restore, RestorePhase},
+    },
     kubeadm::{ClusterSettings, Peer},
-    restore::{Restore, RestorePhase},
 };
 
 /// etcd's data is the restored data, the previous data is beside it, and etcd has a manifest. A node that joins later has no data and no manifest

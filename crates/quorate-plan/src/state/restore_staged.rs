@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
+    control_plane::restore::{Restore, RestorePhase},
     kubeadm::Peer,
-    restore::{Restore, RestorePhase},
 };
 
 /// The host has restored the snapshot for its member into a folder beside etcd's data, and has the CAs and configuration files of the backup.

@@ -5,9 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
-    change::Change,
+    control_plane::{
+        change::Change,
+        restore::{Restore, RestorePhase},
+    },
     kubeadm::{ClusterSettings, Peer},
-    restore::{Restore, RestorePhase},
 };
 
 /// The kubelet runs again, and starts the control plane.

@@ -5,8 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
-    change::Change,
-    restore::{Restore, RestorePhase},
+    control_plane::{
+        change::Change,
+        restore::{Restore, RestorePhase},
+    },
 };
 
 /// Kubelet, etcd, API server, controller manager and scheduler have stopped, and do not start at boot. Other pods keep running.

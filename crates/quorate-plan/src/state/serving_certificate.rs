@@ -7,7 +7,7 @@ use crate::{
     NodeName, Observation,
     kubeadm::{ClusterSettings, Peer},
     observation::HostConversion,
-    seen::Missing,
+    primitives::seen::Missing,
 };
 
 /// The API server on this host serves a certificate with all names. It was not restarted for that.

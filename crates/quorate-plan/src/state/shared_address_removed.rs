@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, observation::HostFacts, seen::Missing};
+use crate::{NodeName, Observation, observation::HostFacts, primitives::seen::Missing};
 
 /// This host can no longer take over the shared address: another host holds it. This host has no redirection for the address, and runs no load
 /// balancer.

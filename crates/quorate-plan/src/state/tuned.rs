@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
-    Missing, NodeName, Observation, Spec, kubeadm::Peer, observation::HostFacts,
-    settings::Settings, timers::TimerFlags,
+    Missing, NodeName, Observation, Spec,
+    control_plane::{settings::Settings, timers::TimerFlags},
+    kubeadm::Peer,
+    observation::HostFacts,
 };
 
 /// The components have these flags and settings, and were restarted with them.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, next_boot};
+use crate::{NodeName, Observation, derived::next_boot};
 
 /// The units that the host needs start at boot, and neither containerd nor the kubelet is stopped. The empty-data guard and a restore still keep a kubelet from
 /// starting.

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{NodeName, Observation, change::Change, kubeadm::Peer, quorum::Quorum};
+use crate::{
+    NodeName, Observation, control_plane::change::Change, derived::quorum::Quorum, kubeadm::Peer,
+};
 
 /// The learner of the joining host is promoted. The voter on this host promotes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

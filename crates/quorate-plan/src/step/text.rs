@@ -28,7 +28,7 @@ impl fmt::Display for Reason {
             Self::Unwanted => "the cluster file no longer names it",
             Self::Replaced => "you asked to replace it",
             Self::NotRolledBack => "its upgrade has failed, and etcd does not start with the previous version",
-            Self::Dead => return crate::health::verdict_rule(f),
+            Self::Dead => return crate::derived::health::verdict_rule(f),
             Self::Unreached => {
                 "the address of its host is unknown: the host is not reset, and its processes keep running"
             }

@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     Spec,
-    diagnostic::{Code, render},
+    primitives::diagnostic::{Code, render},
     spec::parse,
 };
 

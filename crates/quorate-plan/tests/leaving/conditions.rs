@@ -7,7 +7,7 @@ use std::{
 
 use quorate_plan::{
     Missing, Observation, Quorum, Seen,
-    health::Condition,
+    derived::health::Condition,
     observation::{InfraView, MachineKind, Node, Power, Sightings},
 };
 

@@ -15,7 +15,7 @@ use quorate_base::escape;
 use quorate_plan::{
     NodeName,
     backup::BackupSummary,
-    wire::{BackupLine, BackupOrder},
+    protocol::wire::{BackupLine, BackupOrder},
 };
 use tokio::{
     io::AsyncWriteExt as _,

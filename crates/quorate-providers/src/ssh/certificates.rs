@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_plan::{
     NodeName,
-    certificates::{Question, Reply},
-    wire::{Answer, Call},
+    control_plane::certificates::{Question, Reply},
+    protocol::wire::{Answer, Call},
 };
 
 use super::{Handled, HostError, Purpose, SshHosts, failed};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_base::escape;
-use quorate_plan::wire::{Answer, Call, FRAME_BYTES_MAX, GREETING};
+use quorate_plan::protocol::wire::{Answer, Call, FRAME_BYTES_MAX, GREETING};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     process::{Child, ChildStdin, ChildStdout, Command},

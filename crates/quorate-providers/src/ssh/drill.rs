@@ -7,7 +7,7 @@ use quorate_exec::DrillHosts;
 use quorate_plan::{
     NodeName,
     drill::{DrillCall, DrillReply},
-    wire::{Answer, Call},
+    protocol::wire::{Answer, Call},
 };
 
 use super::{Handled, HostError, Purpose, SshHosts, failed};

@@ -11,7 +11,7 @@ use std::{
 
 use quorate_backup::{Partial, has_room};
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_plan::{NodeName, observation::Receipt, wire::BACKUP_PART_BYTES_MAX};
+use quorate_plan::{NodeName, observation::Receipt, protocol::wire::BACKUP_PART_BYTES_MAX};
 use tokio::{
     fs::File,
     io::{

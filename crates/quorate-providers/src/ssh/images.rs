@@ -13,7 +13,7 @@ use quorate_base::escape;
 use quorate_exec::HostError;
 use quorate_plan::{
     Missing, NodeName, Seen,
-    wire::{Answer, Call, ImageQuestion},
+    protocol::wire::{Answer, Call, ImageQuestion},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

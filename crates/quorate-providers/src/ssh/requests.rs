@@ -7,12 +7,12 @@ use quorate_exec::{HostError, Hosts, Ticket};
 use quorate_plan::{
     Claim, Ensure, Fence, Goal, HostState, MemberId, Missing, NodeName, Request, Sealed,
     SecretTransfer, Seen,
-    admit::Recipient,
-    certificates::{Question, Reply},
+    control_plane::certificates::{Question, Reply},
+    guard::admit::Recipient,
     observation::{Fencing, HostReport, Look, Receipt},
-    ports::Probe,
+    protocol::wire::{Answer, Call, ImageQuestion, Outcome, PortQuestion},
+    spec::ports::Probe,
     state,
-    wire::{Answer, Call, ImageQuestion, Outcome, PortQuestion},
 };
 use tokio::time::{Instant, timeout_at};
 

@@ -1,6 +1,6 @@
 //! Keeps a host that is down from delaying every observation by the time limit of a connection. Start at [`Silence::note`].
 //!
-//! Observations wait for a host until it counts as down, by the rule in [`quorate_plan::health`]. From then on a task keeps connecting to it, and
+//! Observations wait for a host until it counts as down, by the rule in [`quorate_plan::derived::health`]. From then on a task keeps connecting to it, and
 //! observations report the result of its last attempt. They wait for the host again as soon as an attempt has any other result.
 
 use std::{
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_plan::health::{SILENT_LOOKS_MIN, SILENT_MIN};
+use quorate_plan::derived::health::{SILENT_LOOKS_MIN, SILENT_MIN};
 use tokio::{
     sync::Semaphore,
     task::AbortHandle,

@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use quorate_exec::{HostError, Hosts as _, Look};
 use quorate_plan::{
     Change, Claim, Fence, HostState, NodeName, Observation, Operator, Request, Sealed,
-    SecretTransfer, Seen, health::SILENT_LOOKS_MIN, observation::HostReport, state,
+    SecretTransfer, Seen, derived::health::SILENT_LOOKS_MIN, observation::HostReport, state,
 };
 use quorate_providers::{Control, NodeBinary, SshAccess, SshHosts, SshSettings};
 use sshd::Sshd;

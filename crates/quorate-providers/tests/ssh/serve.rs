@@ -8,10 +8,10 @@ use std::{
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::{
     Fence, HostState, Intent, Refusal, Request, Sealed, Seen,
-    admit::Recipient,
+    guard::admit::Recipient,
     observation::{Fencing, HostFacts, HostReport},
+    protocol::wire::{Answer, Call, GREETING, Outcome},
     state,
-    wire::{Answer, Call, GREETING, Outcome},
 };
 
 /// The backup of this host.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
-    Ensure, Goal, HostState, Intent, NodeName, Place, Plan, Spec, adopted::Adopted,
+    Ensure, Goal, HostState, Intent, NodeName, Place, Plan, Spec, control_plane::adopted::Adopted,
     intent::Checkpoint, kubeadm::ClusterSettings, refusal::RefusalCode, spec::BalancerSpec, state,
 };
 

@@ -17,7 +17,7 @@ mod runs;
 
 use quorate_plan::{
     Change, Ensure, Event, Fence, HostState, Intent, Observation, Place, Plan, Status, Step,
-    event::Verdict, next::choose, permit, plan, state,
+    permit, plan, plan::next::choose, protocol::event::Verdict, state,
 };
 
 use crate::{World, render, walk::take, world::ActError};
@@ -423,7 +423,7 @@ impl<'a> Replay<'a> {
         // Changes that need no step may still be in progress in this world.
         let over = |step: &Step| waits(step) || matches!(step.status(&seen), Status::Reached(_));
         let permitted = |change: &Change| permit(&seen, change, &self.intent.accepted).map(drop);
-        let sound = || quorate_plan::lint::sound(&planning.plan, &seen);
+        let sound = || quorate_plan::plan::lint::sound(&planning.plan, &seen);
         let next = choose(
             &planning,
             Some(self.approved),

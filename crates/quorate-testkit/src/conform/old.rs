@@ -1,6 +1,6 @@
 //! Reconstructs a cluster whose version Quorate cannot create: it grows with a supported one, and then ages. Start at [`running`].
 
-use quorate_plan::{Goal, Intent, NodeName, Plan, version::Version};
+use quorate_plan::{Goal, Intent, NodeName, Plan, primitives::version::Version};
 
 use super::imagine::{grow, settings};
 use crate::{World, fixture::bundle};

@@ -3,7 +3,7 @@
 use std::{fmt, path::Path};
 
 use quorate_exec::{Journal, journal::JournalError};
-use quorate_plan::{Event, Goal, Step, event::Verdict};
+use quorate_plan::{Event, Goal, Step, protocol::event::Verdict};
 
 use super::{Dated, Diverged, Followed, Left, follow, imagine, together};
 use crate::render;

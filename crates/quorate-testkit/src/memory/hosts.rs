@@ -11,11 +11,11 @@ use quorate_exec::{Environment, HostError, Hosts, Infra, InfraError, Ticket};
 use quorate_plan::{
     Claim, Fence, HostState, InfraState, Missing, NodeName, Operator, Request, Sealed,
     SecretTransfer, Seen,
-    admit::Recipient,
-    certificates::{Question, Reply},
+    control_plane::certificates::{Question, Reply},
+    guard::admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Power, Target},
-    ports::Probe,
-    wire::{ImageQuestion, Outcome, PortQuestion},
+    protocol::wire::{ImageQuestion, Outcome, PortQuestion},
+    spec::ports::Probe,
 };
 use tokio::{
     sync::Notify,

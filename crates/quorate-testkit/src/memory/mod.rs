@@ -14,7 +14,7 @@ use quorate_plan::{
     Ensure, Fence, HostState, NodeName, Operator, Request,
     guard::EVIDENCE_AGE_MAX,
     observation::{HostReport, Power},
-    wire::Outcome,
+    protocol::wire::Outcome,
 };
 use tokio::time::Instant;
 

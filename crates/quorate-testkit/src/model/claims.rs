@@ -14,11 +14,11 @@ use std::{
 use quorate_exec::{HostError, Hosts as Seam, Ticket, fence};
 use quorate_plan::{
     Claim, Fence, HostState, NodeName, Request, Sealed, SecretTransfer, Seen,
-    admit::Recipient,
-    certificates::{Question, Reply},
+    control_plane::certificates::{Question, Reply},
+    guard::admit::Recipient,
     observation::{Fencing, HostReport},
+    protocol::wire,
     refusal::{Refusal, RefusalCode},
-    wire,
 };
 
 use super::{
@@ -170,8 +170,8 @@ impl Seam for Gates<'_> {
     async fn probe(
         &self,
         _on: &NodeName,
-        _question: quorate_plan::wire::PortQuestion,
-    ) -> Result<Vec<quorate_plan::ports::Probe>, HostError> {
+        _question: quorate_plan::protocol::wire::PortQuestion,
+    ) -> Result<Vec<quorate_plan::spec::ports::Probe>, HostError> {
         Ok(Vec::new())
     }
 

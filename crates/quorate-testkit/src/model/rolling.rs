@@ -1,6 +1,6 @@
 //! The rules for upgrades and reboots, which interrupt one node after the other. [`super::judge`] calls them.
 
-use quorate_plan::{Ensure, Goal, HostState, Intent, NodeName, Step, version::Version};
+use quorate_plan::{Ensure, Goal, HostState, Intent, NodeName, Step, primitives::version::Version};
 
 use super::{
     rules::Rules,

@@ -3,7 +3,7 @@
 
 use quorate_plan::{
     Admitted, HostState, NodeName, Observation, Refusal, Request, admit,
-    guard::may_restart_runtime, observation::Fencing, state::Difference, wire::Outcome,
+    guard::may_restart_runtime, observation::Fencing, protocol::wire::Outcome, state::Difference,
 };
 
 use super::{World, gate::Contents};

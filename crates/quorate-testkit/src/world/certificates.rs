@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_plan::{
     NodeName,
-    certificates::{Question, RENEWABLE, Reply, SignedCertificate, SigningRequest},
+    control_plane::certificates::{Question, RENEWABLE, Reply, SignedCertificate, SigningRequest},
     observation::Certificate,
     state,
 };

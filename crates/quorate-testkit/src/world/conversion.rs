@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use quorate_plan::{
     NodeName,
-    adopted::Adopted,
+    control_plane::adopted::Adopted,
     kubeadm::ClusterSettings,
     observation::{
         Backup, Certificate, KubeadmConfig, OldAddress, OriginalObjects, Receipt, Snapshot,

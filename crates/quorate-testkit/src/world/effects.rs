@@ -354,7 +354,7 @@ impl World {
                 digest: None,
             };
             disk.pki.certificates.insert(leaf.into(), certificate);
-            if quorate_plan::certificates::signable()
+            if quorate_plan::control_plane::certificates::signable()
                 .any(|(file, ca)| file == leaf && disk.pki.missing.contains(ca.key))
             {
                 disk.pki.unsigned.insert(leaf.into());

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_plan::{MemberId, NodeName, kubeadm::Peer, quorum::needed};
+use quorate_plan::{MemberId, NodeName, derived::quorum::needed, kubeadm::Peer};
 
 use super::{World, kube::Kube, machine::Pod};
 

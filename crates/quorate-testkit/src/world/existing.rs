@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     NodeName,
-    adopted::Adopted,
+    control_plane::adopted::Adopted,
     observation::KubeadmConfig,
     state::{self, ADOPTED},
 };

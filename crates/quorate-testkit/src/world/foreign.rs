@@ -7,7 +7,7 @@ use std::{
 
 use quorate_plan::{
     Missing, NodeName, Seen,
-    adopted::Adopted,
+    control_plane::adopted::Adopted,
     kubeadm::KUBE_PROXY,
     observation::{
         ApiConversion, Backup, Certificate, ConnectedClient, HostConversion, KubeadmConfig,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_plan::{
-    Claim, Fence, NodeName, Operator, Refusal, Sealed, SecretTransfer, admit::Recipient,
+    Claim, Fence, NodeName, Operator, Refusal, Sealed, SecretTransfer, guard::admit::Recipient,
     observation::Fencing,
 };
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_plan::{NodeName, image::Image, state, wire::ImageQuestion};
+use quorate_plan::{NodeName, primitives::image::Image, protocol::wire::ImageQuestion, state};
 
 use super::{
     World,

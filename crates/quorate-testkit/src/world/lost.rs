@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
     HostState, NodeName,
-    dry_run::FILES,
-    next_boot,
+    derived::{dry_run::FILES, next_boot},
     observation::{BrokenFile, Certificate, FileFault, FileKind, Owner},
     state,
 };

@@ -8,12 +8,12 @@ use std::{
 
 use quorate_plan::{
     Claim, Fence, MemberId, NodeName,
+    control_plane::restore::RestoreRecord,
     observation::{
         Balancer, Bootstrap, Cgroup, Components, DryRun, FileFault, HostMark, Kubelet, MachineKind,
         Maintenance, Manifest, MemberMark, Pki, Power, Sharing, System,
     },
-    restore::RestoreRecord,
-    schedule::ScheduledBackups,
+    spec::schedule::ScheduledBackups,
 };
 
 use super::{etcd::ClusterId, foreign::ForeignDisk, volume::Volume};

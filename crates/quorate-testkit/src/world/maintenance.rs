@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     NodeName,
-    dry_run::FILES,
+    derived::dry_run::FILES,
     observation::{UpgradePart, UpgradeRecord},
     state,
 };

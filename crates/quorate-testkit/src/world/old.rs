@@ -1,8 +1,11 @@
 //! Old clusters: their versions, their layouts, and upgrades of etcd alone.
 
 use quorate_plan::{
-    NodeName, adopted::Adopted, image::Image, kube_vip::KubeVip, observation::Compatibility, state,
-    version::Version,
+    NodeName,
+    control_plane::{adopted::Adopted, kube_vip::KubeVip},
+    observation::Compatibility,
+    primitives::{image::Image, version::Version},
+    state,
 };
 
 use super::{

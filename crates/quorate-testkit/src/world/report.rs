@@ -6,7 +6,8 @@ use std::{
 };
 
 use quorate_plan::{
-    Missing, NodeName, Seen, dry_run,
+    Missing, NodeName, Seen,
+    derived::dry_run,
     observation::{
         ApiView, EndpointAnswer, EndpointView, EtcdData, EtcdView, HostFacts, HostReport,
         HostsLine, Machine, Member, Power, StaticPod, Unit, Workload,

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     MemberId, NodeName,
     backup::{BackupDescription, BackupSummary, Layout, StoredMember},
+    control_plane::restore::{Restore, RestorePhase, RestoreRecord},
     kubeadm::Peer,
     observation::Pki,
-    restore::{Restore, RestorePhase, RestoreRecord},
-    schedule::ScheduledBackups,
+    spec::schedule::ScheduledBackups,
     state::{self, initial_cluster},
 };
 

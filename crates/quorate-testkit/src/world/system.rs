@@ -2,11 +2,11 @@
 
 use quorate_plan::{
     Ensure, HostState, Intent, NodeName, Place, Plan,
-    kube_vip::KubeVip,
+    control_plane::kube_vip::KubeVip,
     observation::{Firewall, Nft, System},
-    ports::{Probe, Protocol},
+    protocol::wire::PortQuestion,
+    spec::ports::{Probe, Protocol},
     state,
-    wire::PortQuestion,
 };
 
 use super::{

@@ -8,8 +8,8 @@ use std::{
 
 use quorate_plan::{
     MemberId, NodeName,
+    derived::quorum::needed,
     observation::{KubeadmConfig, Manifest, Node},
-    quorum::needed,
 };
 
 use super::{

@@ -3,8 +3,8 @@
 mod of_runs;
 
 use quorate_plan::{
-    Event, Fence, Goal, Intent, NodeName, adopted::Adopted, event::Verdict, intent::Checkpoint,
-    spec::BringUp,
+    Event, Fence, Goal, Intent, NodeName, control_plane::adopted::Adopted, intent::Checkpoint,
+    protocol::event::Verdict, spec::BringUp,
 };
 use quorate_testkit::{
     World,

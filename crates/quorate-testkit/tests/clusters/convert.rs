@@ -5,12 +5,12 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_plan::{
     Fence, Goal, HostState, Intent, Observation, Refusal, Seen,
-    event::Verdict,
     intent::Checkpoint,
     kubeadm::KUBE_PROXY,
     observation::{Arguments, ConnectedClient, HostConversion},
     plan,
     planner::adoption,
+    protocol::event::Verdict,
     spec::BringUp,
     step::{Ensure, Place},
 };

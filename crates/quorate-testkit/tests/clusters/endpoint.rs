@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_plan::{
-    NodeName, Observation, Refusal, Seen, event::Verdict, observation::EndpointAnswer, plan,
-    spec::BringUp,
+    NodeName, Observation, Refusal, Seen, observation::EndpointAnswer, plan,
+    protocol::event::Verdict, spec::BringUp,
 };
 use quorate_testkit::{
     World,

@@ -2,7 +2,8 @@
 
 use quorate_exec::observe;
 use quorate_plan::{
-    Goal, Intent, Plan, Refusal, Seen, event::Verdict, observation::StaticPod, planner::adoption,
+    Goal, Intent, Plan, Refusal, Seen, observation::StaticPod, planner::adoption,
+    protocol::event::Verdict,
 };
 use quorate_testkit::{
     World,

@@ -8,10 +8,9 @@ use quorate_plan::{
     assessment::{Health, assess},
     observation::Fencing,
     planner::adoption,
+    protocol::wire::{Call, FRAME_BYTES_MAX},
     spec::Cni,
-    state,
-    state::PodNetwork,
-    wire::{Call, FRAME_BYTES_MAX},
+    state::{self, PodNetwork},
 };
 use quorate_testkit::{
     World,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_plan::{Ensure, Event, NodeName, event::Verdict, spec::BringUp};
+use quorate_plan::{Ensure, Event, NodeName, protocol::event::Verdict, spec::BringUp};
 use quorate_testkit::{
     World,
     drive::{Run, apply, apply_until_done},

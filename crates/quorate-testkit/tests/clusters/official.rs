@@ -112,7 +112,7 @@ fn the_plan_pulls_etcdutl_where_image_and_host_lack_it() {
         Official::default(),
         &intent.spec.kubernetes,
     ));
-    intent.spec.backups = Some(quorate_plan::schedule::BackupSchedule::default());
+    intent.spec.backups = Some(quorate_plan::spec::schedule::BackupSchedule::default());
     intent
         .bundle
         .images

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use quorate_plan::{
     Ensure, Fence, Goal, HostState, InfraState, Intent, NodeName, Observation, Place, Plan,
-    Planning, Status, Step, lint::lint, plan, spec::BringUp, state,
+    Planning, Status, Step, plan, plan::lint::lint, spec::BringUp, state,
 };
 use quorate_testkit::{
     World,

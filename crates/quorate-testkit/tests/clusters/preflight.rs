@@ -2,7 +2,7 @@
 
 mod host_data;
 
-use quorate_plan::{Goal, Intent, Planning, lint::lint, observation::HostMark, plan};
+use quorate_plan::{Goal, Intent, Planning, observation::HostMark, plan, plan::lint::lint};
 use quorate_testkit::{
     World,
     fixture::{Cluster, node},

@@ -3,7 +3,9 @@
 use std::{cell::Cell, collections::BTreeSet};
 
 use quorate_exec::{StopSignal, observe, run};
-use quorate_plan::{Goal, Intent, Missing, NodeName, Plan, Refusal, Seen, event::Verdict};
+use quorate_plan::{
+    Goal, Intent, Missing, NodeName, Plan, Refusal, Seen, protocol::event::Verdict,
+};
 use quorate_testkit::{
     World,
     conform::{Left, follow},

@@ -10,9 +10,9 @@ use quorate_exec::{
 };
 use quorate_plan::{
     Event, Goal, HostState, Intent, Operator,
-    event::Verdict,
     intent::{Checkpoint, HostCommand},
     plan,
+    protocol::event::Verdict,
     spec::BringUp,
 };
 use quorate_testkit::{

@@ -7,7 +7,8 @@ use std::{
 
 use quorate_exec::{StopSignal, consider, fence, relayed, run};
 use quorate_plan::{
-    Change, Goal, Intent, NodeName, Plan, event::Verdict, lint::lint, quorum::needed,
+    Change, Goal, Intent, NodeName, Plan, derived::quorum::needed, plan::lint::lint,
+    protocol::event::Verdict,
 };
 use quorate_testkit::{
     World,

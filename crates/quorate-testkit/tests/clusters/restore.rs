@@ -5,9 +5,9 @@ use quorate_plan::{
     Change, Goal, Intent, Refusal,
     assessment::{Health, assess},
     backup::BackupDescription,
-    event::Verdict,
+    control_plane::restore::{Restore, RestorePhase},
     permit, plan,
-    restore::{Restore, RestorePhase},
+    protocol::event::Verdict,
 };
 use quorate_testkit::{
     World,

@@ -6,7 +6,9 @@ mod bootstrap;
 mod waiting;
 
 use quorate_exec::{StopSignal, run};
-use quorate_plan::{Event, Goal, Intent, event::Verdict, observation::Power, spec::BringUp};
+use quorate_plan::{
+    Event, Goal, Intent, observation::Power, protocol::event::Verdict, spec::BringUp,
+};
 use quorate_testkit::{
     World,
     drive::{apply, apply_until_done, approve},

@@ -1,7 +1,7 @@
 //! The health check after an operation waits for as long as time may help, and no longer.
 
 use quorate_exec::settle;
-use quorate_plan::{assessment::assess, event::Verdict};
+use quorate_plan::{assessment::assess, protocol::event::Verdict};
 use quorate_testkit::{
     World,
     drive::apply,

@@ -6,8 +6,8 @@ use std::num::NonZeroUsize;
 use quorate_exec::{StopSignal, run};
 use quorate_plan::{
     Goal, Intent,
-    event::Verdict,
     observation::{UpgradePart, UpgradeRecord},
+    protocol::event::Verdict,
 };
 use quorate_testkit::{
     World,
@@ -240,7 +240,7 @@ async fn the_only_node_continues_without_its_api() {
     });
     let seen = world.observe(&intent);
     let planning = quorate_plan::plan(&intent, &seen);
-    let next = quorate_plan::next::next(&planning, None, &intent, &seen)
+    let next = quorate_plan::plan::next::next(&planning, None, &intent, &seen)
         .unwrap()
         .unwrap();
     assert_eq!(next.stage.title, "Finish or roll back the upgrade of cp-1");

@@ -9,8 +9,8 @@ use quorate_base::escape;
 use quorate_exec::{check_images, observe};
 use quorate_plan::{
     ClusterName, Goal, Intent, NodeName, Observation,
-    name::NameError,
     planner::adoption::{self, Adoption, Verdict},
+    primitives::name::NameError,
 };
 use serde::Serialize;
 
@@ -79,7 +79,7 @@ pub struct Arguments {
     endpoint: Option<String>,
     /// The version that the cluster runs. --via reads it from the API.
     #[arg(long, value_name = "VERSION", value_parser = super::upgrade::version, requires = "master")]
-    kubernetes: Option<quorate_plan::version::Version>,
+    kubernetes: Option<quorate_plan::primitives::version::Version>,
     /// The cluster's name in Quorate.
     #[arg(long, value_name = "NAME", default_value = "adopted")]
     name: ClusterName,

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use quorate_exec::{HostError, Hosts as _};
 use quorate_plan::{
     Goal, NodeName, Spec,
-    certificates::{Question, Reply},
+    control_plane::certificates::{Question, Reply},
 };
 
 use super::verb;

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use quorate_infra::Code as Found;
-use quorate_plan::{diagnostic::Code, refusal::RefusalCode};
+use quorate_plan::{primitives::diagnostic::Code, refusal::RefusalCode};
 
 use crate::{
     console::Console,

@@ -9,7 +9,7 @@ use quorate_exec::{Environment, identity, observe};
 use quorate_plan::{
     Acceptance, Goal, Intent, NodeName,
     intent::{Checkpoint, HostCommand},
-    version::Version,
+    primitives::version::Version,
 };
 
 use super::{

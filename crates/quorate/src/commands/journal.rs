@@ -10,7 +10,7 @@ use quorate_exec::{
     Journal,
     journal::{Entry, Recording, Run},
 };
-use quorate_plan::{Event, event::Verdict};
+use quorate_plan::{Event, protocol::event::Verdict};
 use serde::Serialize;
 
 use crate::{

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use quorate_base::escape;
 use quorate_node::Paths;
-use quorate_plan::wire::{Answer, FRAME_BYTES_MAX, GREETING, RelayedRequest};
+use quorate_plan::protocol::wire::{Answer, FRAME_BYTES_MAX, GREETING, RelayedRequest};
 use tokio::io::AsyncReadExt as _;
 
 use crate::{console::Console, exit::Exit, failure::Failure, host_programs};

@@ -10,7 +10,8 @@ use quorate_exec::{
     settle,
 };
 use quorate_plan::{
-    Event, Goal, Intent, Observation, Plan, assessment::assess, event::Verdict, plan::Waiting,
+    Event, Goal, Intent, Observation, Plan, assessment::assess, plan::Waiting,
+    protocol::event::Verdict,
 };
 
 use super::{

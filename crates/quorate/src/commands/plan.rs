@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_exec::operation::Planned;
 use quorate_plan::{
-    Ensure, Goal, InfraState, Intent, Observation, Plan, Planning, Refusal, interruption::Expected,
-    planner::route::Route, refusal::RefusalCode,
+    Ensure, Goal, InfraState, Intent, Observation, Plan, Planning, Refusal,
+    plan::interruption::Expected, planner::route::Route, refusal::RefusalCode,
 };
 use serde::Serialize;
 

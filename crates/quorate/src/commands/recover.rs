@@ -9,7 +9,8 @@ use quorate_base::releases::FORGETS_PROMOTIONS;
 use quorate_exec::observe;
 use quorate_plan::{
     Acceptance, Goal, Intent, NodeName, Observation, Quorum, backup::BackupDescription,
-    quorum::needed, refusal::RefusalCode, restore::Restore, version::Version, wire::BackupSource,
+    control_plane::restore::Restore, derived::quorum::needed, primitives::version::Version,
+    protocol::wire::BackupSource, refusal::RefusalCode,
 };
 
 use super::{

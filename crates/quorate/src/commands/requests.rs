@@ -7,9 +7,8 @@ use quorate_base::escape;
 use quorate_exec::relayed::{self, is_direct, open};
 use quorate_plan::{
     Ensure, HostState, Intent, NodeName, Observation, Place, Step,
-    event::Verdict,
+    protocol::{event::Verdict, wire::RelayedRequest},
     state::{Difference, Role},
-    wire::RelayedRequest,
 };
 use serde::Serialize;
 

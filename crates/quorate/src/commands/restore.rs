@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_base::escape;
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent, Observation, backup::BackupDescription, restore::Restore};
+use quorate_plan::{
+    Goal, Intent, Observation, backup::BackupDescription, control_plane::restore::Restore,
+};
 
 use super::{
     backup::{

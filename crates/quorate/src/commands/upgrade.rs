@@ -11,8 +11,8 @@ use quorate_exec::operation::Planned;
 use quorate_plan::{
     Acceptance, Ensure, Goal, HostState, Intent, NodeName, Refusal,
     planner::route::{self, Leg},
-    version::Version,
-    wire::BackupSource,
+    primitives::version::Version,
+    protocol::wire::BackupSource,
 };
 
 use super::{
@@ -227,7 +227,7 @@ pub(super) async fn of_cluster(
         ))
         .await?;
         done.push(leg.clone());
-        verb.yes |= asks_once;
+        verb.yes |= asks_once && console.has_confirmed();
         // Later plans depend on the result of the first.
         if verb.plan_only || route.legs.len() == 1 {
             return Ok(());

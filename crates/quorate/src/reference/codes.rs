@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use quorate_infra::Code as Found;
-use quorate_plan::{diagnostic::Code, refusal::RefusalCode};
+use quorate_plan::{primitives::diagnostic::Code, refusal::RefusalCode};
 
 use super::runbook_title;
 

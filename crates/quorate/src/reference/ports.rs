@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_plan::ports::{Feature, LOOPBACK, OPENINGS, Party, Protocol};
+use quorate_plan::spec::ports::{Feature, LOOPBACK, OPENINGS, Party, Protocol};
 
 /// The text of the page.
 pub fn reference() -> String {

@@ -6,10 +6,10 @@ use quorate_base::escape;
 use quorate_plan::{
     Intent, Missing, NodeName, Observation, Quorum, Spec,
     assessment::{Assessment, Health, Support},
+    control_plane::timers::EtcdTimers,
     observation::EtcdView,
+    primitives::version::Version,
     spec::{BalancerSpec, Role},
-    timers::EtcdTimers,
-    version::Version,
 };
 use serde::Serialize;
 

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use quorate_base::{escape, utc};
-use quorate_plan::{NodeName, Observation, Spec, backup::BackupSummary, restore::Restore};
+use quorate_plan::{
+    NodeName, Observation, Spec, backup::BackupSummary, control_plane::restore::Restore,
+};
 
 /// How many kept Nodes get a warning of their own. An autoscaler may have added hundreds that the cluster file lacks.
 const KEPT_NODES_MAX: usize = 10;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_plan::{
-    Goal, HostState, Missing, Observation, Spec, spec::Cni, state, version::Version,
+    Goal, HostState, Missing, Observation, Spec, primitives::version::Version, spec::Cni, state,
 };
 
 /// A line for each difference, with its command.

@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     Change, Ensure, Goal, HostState, MemberId, Missing, NodeName, Observation, Place, Plan, Quorum,
     Spec, Stage, Step,
-    interruption::{self, Expected},
-    quorum::{needed, tolerance},
+    derived::quorum::{needed, tolerance},
+    plan::interruption::{self, Expected},
     spec::BalancerSpec,
-    state,
-    state::InfraState,
+    state::{self, InfraState},
 };
 
 use super::{counted, details};

@@ -23,7 +23,7 @@ use quorate_backup::{
 };
 use quorate_exec::Environment;
 use quorate_plan::Intent;
-use quorate_plan::wire::BackupOrder;
+use quorate_plan::protocol::wire::BackupOrder;
 use quorate_testkit::{
     fixture::node,
     memory::{MemoryHosts, MemoryInfra},

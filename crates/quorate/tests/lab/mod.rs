@@ -18,8 +18,8 @@ use quorate_exec::Environment;
 use quorate_plan::{
     Intent, NodeName, Spec,
     observation::Power,
+    protocol::wire::{BackupOrder, BackupSource},
     spec::{self, Inventory, Machine},
-    wire::{BackupOrder, BackupSource},
 };
 use quorate_testkit::{
     World,

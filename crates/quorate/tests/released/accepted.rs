@@ -3,7 +3,7 @@
 
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
 use quorate::{cli::Cli, exit::Exit};
-use quorate_plan::{diagnostic::Code, refusal::RefusalCode, spec};
+use quorate_plan::{primitives::diagnostic::Code, refusal::RefusalCode, spec};
 use serde_json::Value;
 
 use super::text;

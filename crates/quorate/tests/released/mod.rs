@@ -14,7 +14,7 @@ use quorate::{
 };
 use quorate_exec::journal::Journal;
 use quorate_lb::Config;
-use quorate_plan::{Fence, spec, wire::RelayedRequest};
+use quorate_plan::{Fence, protocol::wire::RelayedRequest, spec};
 use serde::Serialize;
 use serde_json::Value;
 

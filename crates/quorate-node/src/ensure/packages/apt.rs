@@ -7,7 +7,11 @@ use super::{
     repository::Repository,
     runner::{INSTALL_WITHIN, LISTS_WITHIN, Purpose, Runner},
 };
-use crate::{command::Command, durable, ensure::TOOL_WITHIN, error::ActionError, paths::Paths};
+use crate::{
+    ensure::TOOL_WITHIN,
+    error::ActionError,
+    system::{command::Command, durable, paths::Paths},
+};
 
 /// Downloads a file with apt's settings for proxies and certificates. It follows no redirect from HTTPS to HTTP.
 pub(super) const HELPER: &str = "/usr/lib/apt/apt-helper";

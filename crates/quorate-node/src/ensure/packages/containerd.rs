@@ -10,7 +10,10 @@ use super::{
     newest,
     repository::{CONTAINERD, Repository},
 };
-use crate::{command::installed, durable, error::ActionError};
+use crate::{
+    error::ActionError,
+    system::{command::installed, durable},
+};
 
 /// The vendor's package. It contains runc, and replaces the distribution's.
 const VENDORS: &str = "containerd.io";

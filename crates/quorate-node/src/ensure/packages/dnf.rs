@@ -10,9 +10,9 @@ use super::{
     runner::{INSTALL_WITHIN, LISTS_WITHIN, Purpose, Runner, versions},
 };
 use crate::{
-    command::{Command, CommandError},
     ensure::TOOL_WITHIN,
     error::ActionError,
+    system::command::{Command, CommandError},
 };
 
 /// The format of package lists.

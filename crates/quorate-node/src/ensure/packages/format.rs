@@ -1,6 +1,6 @@
 //! Whether a host uses deb or rpm packages, and where it keeps their repositories and keys.
 
-use crate::{command::installed, paths::Paths};
+use crate::system::{command::installed, paths::Paths};
 
 /// The kind of packages that a system uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

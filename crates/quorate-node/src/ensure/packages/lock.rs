@@ -9,10 +9,12 @@ use nix::{
 };
 
 use crate::{
-    command::{Command, CommandError, Output},
     ensure::Work,
     error::ActionError,
-    paths::Paths,
+    system::{
+        command::{Command, CommandError, Output},
+        paths::Paths,
+    },
 };
 
 /// The lock files of apt, dpkg and rpm. apt holds the first one during a whole upgrade.
@@ -77,7 +79,7 @@ fn holder(paths: &Paths) -> Option<String> {
         Some(match name {
             Ok(name) => format!(
                 "{} (process {}) holds {lock}",
-                crate::shown::line(name.trim()),
+                crate::system::shown::line(name.trim()),
                 asked.l_pid
             ),
             Err(_) => format!("another process holds {lock}"),

@@ -9,7 +9,12 @@ use super::{
     repository::{Key, Repository},
     runner::{Purpose, Runner, versions},
 };
-use crate::{command::CommandError, durable, ensure::Work, error::ActionError, facts};
+use crate::{
+    ensure::Work,
+    error::ActionError,
+    facts,
+    system::{command::CommandError, durable},
+};
 
 /// The package manager of this host.
 pub(super) struct Manager<'a> {
@@ -134,7 +139,7 @@ impl<'a> Manager<'a> {
             && let Err(error) = self.refresh_all().await
         {
             // The failed repository may be one that is not needed. Otherwise the installation reports what is missing.
-            self.work.progress.say(crate::shown::chain(&error));
+            self.work.progress.say(crate::system::shown::chain(&error));
         }
     }
 

@@ -21,9 +21,11 @@ pub(super) use self::format::Format;
 use self::{manager::Manager, repository::Repository, runner::Purpose};
 use super::{TOOL_WITHIN, Work};
 use crate::{
-    command::{Command, installed},
     error::ActionError,
-    paths::Paths,
+    system::{
+        command::{Command, installed},
+        paths::Paths,
+    },
 };
 
 /// Folders with programs that belong to no package, and come first in `PATH`.

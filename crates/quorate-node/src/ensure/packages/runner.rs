@@ -6,9 +6,9 @@ use quorate_plan::spec::Proxy;
 
 use super::lock::run_alone;
 use crate::{
-    command::{Command, CommandError},
     ensure::Work,
     error::ActionError,
+    system::command::{Command, CommandError},
 };
 
 /// Time limit for the download of package lists.

@@ -4,10 +4,10 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use super::*;
 use crate::{
-    command::Tools,
     ensure::Progress,
     facts::packages as installed_packages,
     seal::Identity,
+    system::command::Tools,
     testing::{self, Machine},
 };
 

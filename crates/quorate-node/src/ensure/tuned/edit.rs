@@ -1,10 +1,12 @@
 //! Replaces Quorate's arguments and volumes in a manifest, and in kubeadm's ClusterConfiguration.
 
 use quorate_plan::{
-    manifest::COMPONENTS,
-    settings::{
-        Component, Settings,
-        overlay::{is_quorates, not_mounted, replace, section},
+    control_plane::{
+        manifest::COMPONENTS,
+        settings::{
+            Component, Settings,
+            overlay::{is_quorates, not_mounted, replace, section},
+        },
     },
     state,
 };

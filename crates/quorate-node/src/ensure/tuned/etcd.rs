@@ -1,17 +1,24 @@
 //! Gives this host's etcd another patch release, with the rollback of any other setting.
 
-use quorate_plan::{Permit, adopted::pin_etcd, settings::Settings, state, version::Version};
+use quorate_plan::{
+    Permit,
+    control_plane::{adopted::pin_etcd, settings::Settings},
+    primitives::version::Version,
+    state,
+};
 
 use super::{change, read, roll_back_interrupted};
 use crate::{
     backup::programs::EtcdPrograms,
-    durable::{self, FileError},
     ensure::{
         Act, Work, config_map, note, own_api, required,
         upgrade::{configuration, merge},
     },
     error::ActionError,
-    removal,
+    system::{
+        durable::{self, FileError},
+        removal,
+    },
 };
 
 impl Act for state::EtcdUpgraded {

@@ -2,17 +2,19 @@
 
 use std::{collections::BTreeSet, sync::Mutex};
 
-use quorate_plan::settings::Component;
+use quorate_plan::control_plane::settings::Component;
 
 use super::HEALTHY_WITHIN;
 use crate::{
-    command::Command,
-    durable::{self, FileError},
     ensure::{ANSWER_WITHIN, TOOL_WITHIN, Work, node_api},
     error::ActionError,
     facts::static_pods::kubelet_error,
-    paths::Paths,
-    shown,
+    system::{
+        command::Command,
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
 };
 
 pub(super) const FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";

@@ -6,16 +6,19 @@ use std::{
     sync::Mutex,
 };
 
-use quorate_plan::{dry_run::FILES, observation::StaticPod, settings::API_SERVER};
+use quorate_plan::{
+    control_plane::settings::API_SERVER, derived::dry_run::FILES, observation::StaticPod,
+};
 use tokio::net::TcpStream;
 
 use super::{HEALTHY_WITHIN, Texts, read};
 use crate::{
-    clients, containers, durable,
     ensure::{ANSWER_WITHIN, Work, api_server, own_api},
     error::ActionError,
     facts::{self, maintenance::RESTARTING},
-    shown,
+    kubernetes::clients,
+    runtime::containers,
+    system::{durable, shown},
 };
 
 /// A component that needs this many starts, although those that it depends on are healthy, will not become healthy.

@@ -4,12 +4,11 @@ use std::time::{Duration, Instant};
 
 use quorate_base::releases::UPGRADE_PHASES_SINCE;
 use quorate_kube::{Client, PatchKind};
-use quorate_plan::{Permit, state, version::Version};
+use quorate_plan::{Permit, primitives::version::Version, state};
 use serde_json::{Value, json};
 
 use super::{Staged, configuration, new_program, supersedes};
 use crate::{
-    clients,
     ensure::{
         ANSWER_WITHIN, Act, TOOL_WITHIN, Work,
         cluster_config::{PROXY_PODS, local_kubeconfig},
@@ -18,8 +17,8 @@ use crate::{
     },
     error::ActionError,
     facts,
-    kubeadm::Kubeadm,
-    shown,
+    kubernetes::{clients, kubeadm::Kubeadm},
+    system::shown,
 };
 
 const ADDONS: [(&str, &str); 2] = [("kube-proxy", PROXY_PODS), ("coredns", facts::DNS)];

@@ -5,21 +5,22 @@ use std::{collections::BTreeSet, path::Path};
 use quorate_base::releases::REFUSES_CGROUP_V1_SINCE;
 use quorate_kube::Client;
 use quorate_plan::{
-    dry_run::FILES,
+    derived::dry_run::FILES,
     observation::{Cgroup, Compatibility},
-    secrets,
-    version::Version,
+    primitives::{secrets, version::Version},
 };
 use serde_json::Value;
 
 use super::{Staged, control_plane, folder, kubelet, merge, new_program};
 use crate::{
-    command::{self, Command, CommandError},
-    containers, durable,
     ensure::{TOOL_WITHIN, Work},
     error::ActionError,
     facts::{compatibility::deprecated_apis, list, webhooks},
-    removal, shown,
+    runtime::containers,
+    system::{
+        command::{self, Command, CommandError},
+        durable, removal, shown,
+    },
 };
 
 #[derive(Default)]

@@ -4,12 +4,16 @@ use quorate_base::releases::{MINORS, V1BETA4_SINCE};
 use quorate_kube::Client;
 use quorate_plan::{
     Permit,
-    adopted::api_versions,
-    image::{Image, is_kubeadms_etcd_tag},
-    inheritance::{self, KUBEADM_GATES, Origin},
+    control_plane::{
+        adopted::api_versions,
+        inheritance::{self, KUBEADM_GATES, Origin},
+        timers::PEER_CA_FILE,
+    },
+    primitives::{
+        image::{Image, is_kubeadms_etcd_tag},
+        version::Version,
+    },
     state,
-    timers::PEER_CA_FILE,
-    version::Version,
 };
 use serde_json::{Value, json};
 

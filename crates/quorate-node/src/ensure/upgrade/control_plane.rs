@@ -8,20 +8,24 @@ use std::{
 
 use quorate_plan::{
     Permit,
-    dry_run::FILES,
+    derived::dry_run::FILES,
     observation::{StaticPod, UpgradePart},
+    primitives::version::Version,
     state,
-    version::Version,
 };
 use tokio::net::TcpStream;
 
 use super::{HEALTHY_WITHIN, Staged, images::get_images, merge, previous::Previous, supersedes};
 use crate::{
-    clients, containers,
-    durable::{self, FileError},
     ensure::{ANSWER_WITHIN, Act, Work, api_server, apiserver, own_api, required},
     error::ActionError,
-    facts, shown,
+    facts,
+    kubernetes::clients,
+    runtime::containers,
+    system::{
+        durable::{self, FileError},
+        shown,
+    },
 };
 
 const API_SERVER: &str = "kube-apiserver";

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_plan::image::canonical;
+use quorate_plan::primitives::image::canonical;
 
 use super::Staged;
 use crate::{
     ensure::{TOOL_WITHIN, Work, images},
     error::ActionError,
     facts::{self, CONTAINERD},
-    pull,
+    images::pull,
 };
 
 pub(super) async fn get_images(work: &Work<'_>, staged: &Staged) -> Result<(), ActionError> {

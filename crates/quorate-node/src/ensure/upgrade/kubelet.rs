@@ -4,22 +4,24 @@ use std::{fs, path::Path};
 
 use quorate_base::releases::OBSOLETE_KUBELET_FLAG;
 use quorate_plan::{
-    Permit, guard::may_restart_runtime, observation::UpgradePart, spec::Packages, state,
-    version::Version,
+    Permit, guard::may_restart_runtime, observation::UpgradePart, primitives::version::Version,
+    spec::Packages, state,
 };
 
 use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous, runtime, static_pods};
 use crate::{
-    bundle::{Manifest, Role},
-    command::{Command, SEARCH},
-    durable::{self, FileError},
     ensure::{
         Act, TOOL_WITHIN, Work, components, drained::is_ready, kubelet::reports_again, own_node,
         packages, required,
     },
     error::ActionError,
-    paths::Paths,
-    shown,
+    programs::bundle::{Manifest, Role},
+    system::{
+        command::{Command, SEARCH},
+        durable::{self, FileError},
+        paths::Paths,
+        shown,
+    },
 };
 
 /// The flags that kubeadm has given to the kubelet.

@@ -17,17 +17,19 @@ mod unpacked;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
-use quorate_plan::{Permit, image::Image, state, version::Version};
+use quorate_plan::{
+    Permit,
+    primitives::{image::Image, version::Version},
+    state,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
-    containers::ctr,
-    durable,
     error::ActionError,
     facts::{self, Installed, maintenance::UPGRADE},
-    paths::Paths,
-    removal,
+    runtime::containers::ctr,
+    system::{durable, paths::Paths, removal},
 };
 
 /// Time for a replaced part to become healthy. It is that of the startup probes in kubeadm's manifests.

@@ -10,11 +10,13 @@ use quorate_plan::observation::{UpgradePart, UpgradeRecord};
 
 use super::{folder, not_staged};
 use crate::{
-    durable::{self, FileError},
     error::ActionError,
     facts::maintenance::{PREVIOUS, RESTARTING, UPGRADE},
-    paths::Paths,
-    removal,
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+        removal,
+    },
 };
 
 /// The files from before the replacement of one part.

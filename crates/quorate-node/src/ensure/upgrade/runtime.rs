@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_base::releases::NEEDS_CONTAINERD_2_SINCE;
-use quorate_plan::version::Version;
+use quorate_plan::primitives::version::Version;
 
 use super::{
     Staged,
@@ -12,12 +12,10 @@ use super::{
     previous::Previous,
 };
 use crate::{
-    command::SEARCH,
-    containerd::CONTAINERD_CONFIG,
-    durable,
     ensure::{TOOL_WITHIN, Work, own_node, packages},
     error::ActionError,
-    shown,
+    runtime::containerd::CONTAINERD_CONFIG,
+    system::{command::SEARCH, durable, shown},
 };
 
 const PROGRAMS: [&str; 3] = ["containerd", "containerd-shim-runc-v2", "ctr"];

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_plan::{
-    Permit, Refusal, dry_run::FILES, image::Image, observation::UpgradeRecord, state,
-    version::Version,
+    Permit, Refusal,
+    derived::dry_run::FILES,
+    observation::UpgradeRecord,
+    primitives::{image::Image, version::Version},
+    state,
 };
 
 use super::{
@@ -15,12 +18,11 @@ use super::{
     kubelet, merge, new_program, runtime, supersedes,
 };
 use crate::{
-    durable,
     ensure::{Act, Work, components, node_api, own_node, packages},
     error::ActionError,
     facts::{CONTAINERD, Installed, maintenance::UPGRADE},
-    kubeadm::Kubeadm,
-    shown,
+    kubernetes::kubeadm::Kubeadm,
+    system::{durable, shown},
 };
 
 impl Act for state::UpgradeStaged {

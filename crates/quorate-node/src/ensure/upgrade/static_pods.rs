@@ -3,16 +3,15 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_plan::{dry_run::FILES, version::Version};
+use quorate_plan::{derived::dry_run::FILES, primitives::version::Version};
 use serde_json::Value;
 
 use super::{HEALTHY_WITHIN, control_plane};
 use crate::{
-    command::CommandError,
-    containers,
     ensure::{ANSWER_WITHIN, Work, api_server, own_api, own_node},
     error::ActionError,
-    shown,
+    runtime::containers,
+    system::{command::CommandError, shown},
 };
 
 /// How long the API server may fail to reach the kubelet. In some clusters it never does. A kubelet has begun to re-create its pods long before.

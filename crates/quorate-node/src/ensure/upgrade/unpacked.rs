@@ -8,15 +8,17 @@ use std::{
 
 use super::{checks, folder};
 use crate::{
-    command::Command,
-    durable::{self, FileError},
     ensure::{
         TOOL_WITHIN, Work, components,
         packages::{self, Format},
     },
     error::ActionError,
     facts::Installed,
-    paths::Paths,
+    system::{
+        command::Command,
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 const NAMES: [&str; 2] = ["kubeadm", "kubelet"];

@@ -6,15 +6,17 @@ use std::{
 };
 
 use quorate_plan::{
-    dry_run::FILES,
-    encryption::{self, Encryption},
+    control_plane::{
+        encryption::{self, Encryption},
+        settings::SECRET_FILES,
+    },
+    derived::dry_run::FILES,
     observation::Manifest,
-    proxies, secrets,
-    settings::SECRET_FILES,
+    primitives::{proxies, secrets},
 };
 use serde::Deserialize;
 
-use crate::durable::FileError;
+use crate::system::durable::FileError;
 
 /// Where kubeadm writes files that differ between hosts: certificates, and the kubeconfigs of the components.
 const ISSUED: [&str; 3] = [
@@ -52,7 +54,7 @@ fn named_file(flag: &str, mounts: &[(String, String)], certificates: &str) -> Op
 impl Pod {
     pub(super) fn read(path: &Path, text: &str) -> Result<Self, FileError> {
         let pod: Self = serde_saphyr::from_str(text).map_err(|err| {
-            let place = crate::shown::place_in_yaml(&err);
+            let place = crate::system::shown::place_in_yaml(&err);
             FileError::senseless(path, format!("it is not a pod manifest{place}"))
         })?;
         if pod.spec.containers.is_empty() {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     NodeName, Refusal,
-    change::Change,
+    control_plane::change::Change,
     planner::draft::Draft,
     state::{self, HostState},
     step::Reason,

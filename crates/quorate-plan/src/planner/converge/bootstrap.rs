@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     NodeName, Observation, Refusal,
-    change::Change,
+    control_plane::change::Change,
+    derived::quorum::{Quorum, needed},
     guard::{permit, restartable},
     kubeadm::Peer,
     observation::Bootstrap,
     planner::{draft::Draft, leaving_node::LeavingNode},
-    quorum::{Quorum, needed},
-    seen::Missing,
+    primitives::seen::Missing,
     state::{self, HostState},
     step::{Reason, SecretTransfer, Step},
 };

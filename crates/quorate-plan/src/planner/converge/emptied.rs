@@ -1,7 +1,7 @@
 //! Hosts that lost the data of their etcd member.
 
 use super::Convergence;
-use crate::{NodeName, Refusal, health::Condition};
+use crate::{NodeName, Refusal, derived::health::Condition};
 
 impl Convergence<'_> {
     /// Refuses to continue with a member whose host lost its data. A voter has to be replaced. The join of a learner has to be rolled back, because

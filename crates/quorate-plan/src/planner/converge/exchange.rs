@@ -12,7 +12,8 @@ use std::collections::{BTreeSet, VecDeque};
 use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
-    change::Change,
+    control_plane::change::Change,
+    derived::quorum::Quorum,
     guard,
     observation::Target,
     plan::Stage,
@@ -20,9 +21,7 @@ use crate::{
         draft::Draft,
         leaving_node::{Departure, LeavingNode},
     },
-    quorum::Quorum,
-    state::Status,
-    state::{self, HostState},
+    state::{self, HostState, Status},
     step::{Ensure, Reason, SecretTransfer, Step},
 };
 

@@ -10,8 +10,7 @@ use crate::{
     Goal, NodeName, Refusal,
     kubeadm::RuntimeSettings,
     planner::{draft::Draft, old_address_rule, preflight, situation, system},
-    ports,
-    spec::Role,
+    spec::{Role, ports},
     state::{self, HostState},
     step::{Place, Reason, Step},
 };

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
-    dry_run::FILES,
-    image::canonical,
+    derived::dry_run::FILES,
     planner::{backups, draft::Draft},
-    seen::Missing,
+    primitives::{image::canonical, seen::Missing},
     spec::{Cni, Role},
     state::{self, HostState},
 };

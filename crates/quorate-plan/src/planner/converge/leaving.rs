@@ -12,8 +12,11 @@ use std::{
 use super::Convergence;
 use crate::{
     NodeName, Refusal,
-    change::Change,
-    health::{Account, host_account},
+    control_plane::change::Change,
+    derived::{
+        health::{Account, host_account},
+        quorum::Quorum,
+    },
     kubeadm::Peer,
     observation::{ApiView, Power, Target},
     planner::{
@@ -21,8 +24,7 @@ use crate::{
         leaving_node::{Departure, LeavingNode, addresses, has_marker},
         records, situation,
     },
-    quorum::Quorum,
-    seen::{Missing, Seen},
+    primitives::seen::{Missing, Seen},
     state::{self, HostState, InfraState},
     step::{Ensure, Place, Reason, Step},
 };

@@ -4,10 +4,9 @@
 use super::Convergence;
 use crate::{
     NodeName, Observation, Spec,
-    change::Change,
+    control_plane::change::Change,
     planner::draft::Draft,
-    state::Status,
-    state::{self, HostState},
+    state::{self, HostState, Status},
     step::{Reason, Step},
 };
 

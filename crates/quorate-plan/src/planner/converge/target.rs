@@ -4,7 +4,7 @@ use super::Convergence;
 use crate::{
     NodeName,
     planner::draft::Draft,
-    seen::Missing,
+    primitives::seen::Missing,
     spec::BalancerSpec,
     state::InfraState,
     step::{Ensure, Place, Reason, Step},

@@ -9,7 +9,7 @@ use super::Foreign;
 use crate::{
     NodeName, Refusal,
     observation::{ConnectedClient, HostFacts, Stored},
-    seen::Missing,
+    primitives::seen::Missing,
     spec::{BalancerSpec, Role},
     state::addresses_of,
 };

@@ -11,10 +11,10 @@ use std::{
 use super::Foreign;
 use crate::{
     NodeName, Refusal,
-    bypass::{self, Bypass},
+    derived::bypass::{self, Bypass},
     observation::{EndpointAnswer, HostFacts},
     planner::draft::Draft,
-    seen::Missing,
+    primitives::seen::Missing,
     spec::BalancerSpec,
 };
 

@@ -8,7 +8,7 @@ use super::{
     note::{Note, TAINTS},
     obstacles,
 };
-use crate::{Refusal, seen::Missing};
+use crate::{Refusal, primitives::seen::Missing};
 
 /// Certificates that are valid for fewer days than this are mentioned.
 const DAYS_LEFT_FEW: i64 = 30;
@@ -278,7 +278,7 @@ fn endpoint_note(
     };
     note("endpoint", what);
     if endpoint::in_use_until_balanced(foreign)? {
-        for (node, to) in crate::bypass::undeclared(foreign.intent, foreign.seen) {
+        for (node, to) in crate::derived::bypass::undeclared(foreign.intent, foreign.seen) {
             let what = format!(
                 "on {node} it points to {to}: once the load balancer is ready, `convert` stops until you change or accept that"
             );

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Foreign;
 use crate::{
     Acceptance, Goal, Intent, NodeName, Observation, Refusal,
-    image::canonical,
     planner::{converge::Convergence, draft::Draft, situation},
+    primitives::image::canonical,
     refusal::RefusalCode,
     spec::Role,
     state::HostState,

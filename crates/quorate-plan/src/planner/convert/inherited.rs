@@ -1,5 +1,5 @@
 //! Settings of the original control-plane node that new ones would not get, or would get wrong. `adopt` reports them before anything is changed.
-//! [`crate::inheritance`] decides what a new control-plane node gets.
+//! [`crate::control_plane::inheritance`] decides what a new control-plane node gets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,11 +12,12 @@ use super::{
 };
 use crate::{
     NodeName, Refusal,
-    dry_run::{FILES, NOTHING, kubelet_differences},
-    inheritance::{self, Origin},
-    manifest::COMPONENTS,
-    proxies, secrets,
-    seen::Missing,
+    control_plane::{
+        inheritance::{self, Origin},
+        manifest::COMPONENTS,
+    },
+    derived::dry_run::{FILES, NOTHING, kubelet_differences},
+    primitives::{proxies, secrets, seen::Missing},
 };
 
 /// Control-plane nodes in the file that do not vote yet.

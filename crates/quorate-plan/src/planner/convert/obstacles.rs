@@ -10,16 +10,16 @@ use quorate_base::releases::JOINS_SINCE;
 use super::Foreign;
 use crate::{
     Intent, NodeName, Observation, Refusal,
-    adopted::{CERTIFICATES, Obstacle},
-    dry_run::FILES,
+    control_plane::{
+        adopted::{CERTIFICATES, Obstacle},
+        kube_vip,
+    },
+    derived::{dry_run::FILES, quorum::Quorum},
     guard::needed_for_snapshot,
-    kube_vip,
     observation::{LARGE_PACKETS_LOST, Manifest, ManifestFault},
     planner::{existing, repair},
-    quorum::Quorum,
-    seen::Missing,
+    primitives::{seen::Missing, version::Version},
     spec::{BalancerSpec, Cni},
-    version::Version,
 };
 
 pub(super) fn obstacle(

@@ -6,7 +6,7 @@ use super::is_new;
 use crate::{
     Intent, NodeName, Observation, Spec,
     backup::BackupDescription,
-    restore::{Restore, RestorePhase},
+    control_plane::restore::{Restore, RestorePhase},
 };
 
 impl Restore {

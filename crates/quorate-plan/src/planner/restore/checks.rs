@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use super::is_new;
 use crate::{
-    Intent, NodeName, Observation, Refusal, backup::BackupDescription, image::minor_version,
-    manifest::Manifest, restore::Restore, settings::API_SERVER, version::Version,
+    Intent, NodeName, Observation, Refusal,
+    backup::BackupDescription,
+    control_plane::{manifest::Manifest, restore::Restore, settings::API_SERVER},
+    primitives::{image::minor_version, version::Version},
 };
 
 /// Checks that the backup is of this cluster, and of the version in its file.

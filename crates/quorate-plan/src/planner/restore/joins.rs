@@ -6,8 +6,8 @@ use super::Restoration;
 use crate::{
     Intent, Missing, NodeName, Observation, Reason, Refusal,
     backup::BackupDescription,
+    control_plane::restore::{Restore, RestorePhase},
     planner::{converge::Convergence, draft::Draft, preflight},
-    restore::{Restore, RestorePhase},
 };
 
 pub(super) fn add(

@@ -6,9 +6,11 @@ use quorate_plan::{
     Change, Ensure, Fence, Intent, Observation, Place, Plan, Planning, Refusal, Request, Sealed,
     Status, Step,
     guard::permit,
-    lint::{Finding, lint, verdict},
-    next::{Hold, choose},
     plan,
+    plan::{
+        lint::{Finding, lint, verdict},
+        next::{Hold, choose},
+    },
     refusal::RefusalCode,
 };
 

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, path::Path, time::SystemTime};
 use quorate_exec::Journal;
 use quorate_plan::{
     Ensure, Event, Fence, Goal, HostState, Intent, NodeName,
-    event::Verdict,
     observation::{Cgroup, MachineKind},
+    protocol::event::Verdict,
 };
 use quorate_testkit::{
     World,

@@ -1,6 +1,6 @@
 //! A bootstrap that loses initial members before it ends: it continues, or restarts once.
 
-use quorate_plan::{Ensure, Fence, HostState, Step, event::Verdict};
+use quorate_plan::{Ensure, Fence, HostState, Step, protocol::event::Verdict};
 use quorate_testkit::{
     drive::{apply, apply_until_done},
     fixture::{Cluster, node, operator},

@@ -3,7 +3,7 @@
 use std::{cell::Cell, time::Duration};
 
 use quorate_exec::{Stop, StopSignal, run};
-use quorate_plan::{Event, event::Verdict, refusal::RefusalCode};
+use quorate_plan::{Event, protocol::event::Verdict, refusal::RefusalCode};
 use quorate_testkit::{
     drive::approve,
     fixture::{node, operator},

@@ -9,7 +9,7 @@ use std::{
 
 use quorate_base::escape;
 use quorate_kube::{Client, KubeError, Kubeconfig};
-use quorate_plan::{adopted::Adopted, name::NameError};
+use quorate_plan::{control_plane::adopted::Adopted, primitives::name::NameError};
 use serde_json::Value;
 
 use super::{Host, Via, Whose};

@@ -7,7 +7,7 @@ use quorate_backup::{
     bucket::{Bucket, BucketError, Listing},
     store::{self, Record, Store},
 };
-use quorate_plan::{ClusterName, s3_url::S3Url};
+use quorate_plan::{ClusterName, spec::s3_url::S3Url};
 
 use crate::{
     console::Console,

@@ -7,7 +7,9 @@ use std::{fs, io::ErrorKind};
 
 use quorate_base::file;
 use quorate_exec::{Environment, Hosts, Infra, operation::Planned};
-use quorate_plan::{Goal, Intent, Observation, planner::creates_cluster, schedule::BackupSchedule};
+use quorate_plan::{
+    Goal, Intent, Observation, planner::creates_cluster, spec::schedule::BackupSchedule,
+};
 
 use crate::{
     cluster::ClusterFile, commands::operation, console::Console, exit::Exit, failure::Failure,

@@ -6,7 +6,7 @@ use quorate_base::{file, utc};
 use quorate_plan::{
     NodeName,
     backup::{BackupDescription, Layout},
-    settings::API_SERVER,
+    control_plane::settings::API_SERVER,
 };
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use quorate_base::escape;
 use quorate_exec::observe;
 use quorate_plan::{
     NodeName, Observation, Quorum, Spec,
-    wire::{BackupOrder, BackupSource},
+    protocol::wire::{BackupOrder, BackupSource},
 };
 use serde_json::json;
 

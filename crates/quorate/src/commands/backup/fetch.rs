@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs::File, path::Path};
 use clap::Args;
 use quorate_backup::{age_header, store};
 use quorate_base::escape;
-use quorate_plan::{backup::BackupSummary, wire::BackupSource};
+use quorate_plan::{backup::BackupSummary, protocol::wire::BackupSource};
 
 use super::{
     create,

@@ -4,7 +4,10 @@ use std::num::NonZeroU16;
 
 use clap::Args;
 use quorate_exec::observe;
-use quorate_plan::{Goal, Intent, s3_url::S3Url, schedule::BackupSchedule};
+use quorate_plan::{
+    Goal, Intent,
+    spec::{s3_url::S3Url, schedule::BackupSchedule},
+};
 
 use super::{
     bucket::UrlParser,

@@ -10,7 +10,7 @@ use clap::Args;
 use quorate_base::file;
 use quorate_plan::{
     NodeName,
-    certificates::{KUBERNETES, Question, signable, stem},
+    control_plane::certificates::{KUBERNETES, Question, signable, stem},
 };
 use serde::Serialize;
 

@@ -6,8 +6,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_base::escape;
 use quorate_plan::{
     NodeName, Refusal,
-    certificates::{Question, SignedCertificate, signable, stem},
-    text,
+    control_plane::certificates::{Question, SignedCertificate, signable, stem},
+    primitives::text,
 };
 
 use crate::{

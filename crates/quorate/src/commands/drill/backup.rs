@@ -9,7 +9,7 @@ use quorate_plan::{
     NodeName, Observation, Spec,
     backup::BackupSummary,
     drill::{Roles, Target},
-    wire::{BackupOrder, BackupSource},
+    protocol::wire::{BackupOrder, BackupSource},
 };
 use quorate_providers::SshHosts;
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use clap::{ArgGroup, Args};
-use quorate_plan::{ClusterName, NodeName, name::NameError};
+use quorate_plan::{ClusterName, NodeName, primitives::name::NameError};
 
 /// Existing hosts.
 #[derive(Debug, Args)]

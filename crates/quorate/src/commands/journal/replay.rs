@@ -6,9 +6,8 @@ use clap::Args;
 use quorate_base::escape;
 use quorate_exec::decisions::{self, Decisions};
 use quorate_plan::{
-    Intent, Observation,
-    next::{Decision, Hold},
-    plan,
+    Intent, Observation, plan,
+    plan::next::{Decision, Hold},
 };
 use serde::Serialize;
 

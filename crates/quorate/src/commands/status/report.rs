@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, path::Path};
 use flate2::{Compression, write::GzEncoder};
 use quorate_base::{escape, file, utc};
 use quorate_exec::{Hosts, Journal, JournalError, side_by_side};
-use quorate_plan::{Event, Goal, NodeName, secrets::HIDDEN};
+use quorate_plan::{Event, Goal, NodeName, primitives::secrets::HIDDEN};
 use serde_json::{Value, json};
 
 use crate::{cluster::ClusterFile, exit::Exit, failure::Failure, show::assessment::Status};

@@ -4,9 +4,8 @@ use clap::Args;
 use quorate_backup::store::Store;
 use quorate_plan::{
     Goal, Intent, Refusal,
-    image::Image,
     planner::{self, existing::unconverted, upgrade_etcd},
-    version::Version,
+    primitives::{image::Image, version::Version},
 };
 
 use super::{BackupArguments, Destination, operate};

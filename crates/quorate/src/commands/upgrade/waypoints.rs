@@ -13,7 +13,7 @@ use quorate_plan::{
         existing,
         route::{self, Release},
     },
-    version::Version,
+    primitives::version::Version,
 };
 
 use super::{refuse, version_of};

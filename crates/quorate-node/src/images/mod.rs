@@ -1,0 +1,4 @@
+//! Container images and their registries.
+
+pub(crate) mod pull;
+pub(crate) mod registries;

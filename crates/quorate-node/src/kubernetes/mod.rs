@@ -1,0 +1,8 @@
+//! Clients, tools and files of this host's Kubernetes.
+
+pub(crate) mod clients;
+pub(crate) mod kubeadm;
+pub(crate) mod overload;
+pub(crate) mod servers;
+pub(crate) mod settings;
+pub(crate) mod token;

@@ -1,0 +1,5 @@
+//! The container runtime.
+
+pub(crate) mod containerd;
+pub(crate) mod containerd_api;
+pub(crate) mod containers;

@@ -1,0 +1,65 @@
+//! The static pods that kubeadm writes for a control plane, as observations and backups hold them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::control_plane::encryption::{self, Encryption};
+
+/// Components for which an operator can set arguments: the path in the ClusterConfiguration, and the name of the static pod.
+pub const COMPONENTS: [(&str, &str); 4] = [
+    ("apiServer", "kube-apiserver"),
+    ("controllerManager", "kube-controller-manager"),
+    ("scheduler", "kube-scheduler"),
+    ("etcd.local", "etcd"),
+];
+
+/// Folders that kubeadm mounts if the host has them. They contain the distribution's own certificates.
+pub(crate) const SYSTEM_MOUNTS: [&str; 5] = [
+    "/etc/ca-certificates",
+    "/etc/pki/ca-trust",
+    "/etc/pki/tls/certs",
+    "/usr/local/share/ca-certificates",
+    "/usr/share/ca-certificates",
+];
+
+/// A static pod's manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Manifest {
+    /// The first container's image.
+    pub image: String,
+    /// Its flags, in order: `--name=value`.
+    pub flags: Vec<String>,
+    /// Host paths that are mounted into it.
+    pub mounts: BTreeSet<String>,
+    /// Files on the host that its flags name and that an administrator has written, such as an audit policy. Each path has the SHA-256 in hex, or
+    /// what is there instead of a file. Files that kubeadm issues for each host, and files that the component writes itself, are not included.
+    #[serde(default)]
+    pub files: BTreeMap<String, String>,
+    /// Environment variables that configure its proxy. A user and password in them were not read: see [`crate::primitives::secrets`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub proxies: BTreeMap<String, String>,
+    /// The API server's encryption at rest. `None`: it has none, or its file was not read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Box<Encryption>>,
+}
+
+impl Manifest {
+    /// How this API server encrypts objects. `None`: unknown.
+    pub fn encryption_at_rest(&self) -> Option<Encryption> {
+        match self.flag(encryption::FLAG) {
+            None | Some("") => Some(Encryption::default()),
+            Some(_) => self.encryption.as_deref().cloned(),
+        }
+    }
+
+    /// The value of `--name=`. If the flag is repeated, the last one counts.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().rev().find_map(|flag| {
+            flag.strip_prefix("--")?
+                .strip_prefix(name)?
+                .strip_prefix('=')
+        })
+    }
+}

@@ -1,0 +1,193 @@
+//! Arguments and files that the cluster file gives to Kubernetes' components. [`SettingsSpec`] is what the file wants, [`Settings`] what a node has.
+//! None of it is secret: [`SettingsSpec::load`] and the parser refuse keys, tokens and passwords.
+
+mod by_hand;
+mod files;
+pub mod overlay;
+pub(crate) mod reserved;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{
+    control_plane::{
+        inheritance::KUBELET,
+        manifest::{COMPONENTS, Manifest},
+    },
+    primitives::digest::{digest, short},
+};
+
+pub use by_hand::{ByHand, SECRET_FILES};
+pub(crate) use files::place;
+
+/// The only component with files.
+pub const API_SERVER: &str = "kube-apiserver";
+
+/// Where the API server finds its files. On a host, each set of files has a folder of its own below this one. So new files change the manifest, and the
+/// previous manifest still has the previous files.
+pub const FOLDER: &str = "/etc/kubernetes/settings";
+
+/// The folder of the audit log, on the host and in the pod.
+pub(crate) const AUDIT_LOGS: &str = "/var/log/kubernetes/audit";
+
+/// The names of Quorate's volumes begin with this.
+const VOLUME_PREFIX: &str = "quorate-";
+
+/// The settings in a cluster file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SettingsSpec {
+    /// The components for which the file has a key. The others stay as they are.
+    pub components: Settings,
+    /// The API server's files, relative to the cluster file, each with the `kind` that it must have.
+    pub sources: BTreeMap<String, Option<String>>,
+    /// Additional names in the API server's certificate.
+    pub sans: BTreeSet<String>,
+}
+
+impl SettingsSpec {
+    /// Whether the file has none of these keys.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Settings by the name of the static pod, or `kubelet`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Settings(pub BTreeMap<String, Component>);
+
+/// What Quorate gives to one component.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Component {
+    /// The values of each argument, by its name without dashes.
+    pub arguments: BTreeMap<String, Vec<String>>,
+    /// The text of each file, by its name in [`FOLDER`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, String>,
+}
+
+static NOTHING: Component = Component {
+    arguments: BTreeMap::new(),
+    files: BTreeMap::new(),
+};
+
+impl Settings {
+    /// Whether it names no component.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The settings of one component.
+    pub fn of(&self, name: &str) -> &Component {
+        self.0.get(name).unwrap_or(&NOTHING)
+    }
+
+    /// Takes over the settings of one component from others.
+    pub fn copy(&mut self, name: &str, from: &Self) {
+        match from.of(name) {
+            component if *component == NOTHING => self.0.remove(name),
+            component => self.0.insert(name.to_owned(), component.clone()),
+        };
+    }
+
+    /// The part that concerns a worker.
+    #[must_use]
+    pub fn of_workers(&self) -> Self {
+        let mut own = self.clone();
+        own.0.retain(|name, _| name == KUBELET);
+        own
+    }
+
+    /// Takes over the settings of each component that a control-plane node with these manifests has.
+    pub(crate) fn inherit(&mut self, manifests: &BTreeMap<String, Manifest>, applied: &Self) {
+        for (_, pod) in COMPONENTS {
+            if manifests.contains_key(pod) {
+                self.copy(pod, applied);
+            }
+        }
+        if manifests.contains_key(API_SERVER) {
+            self.copy(KUBELET, applied);
+        }
+    }
+
+    /// The components that lack these settings on a node.
+    pub fn differing<'a>(
+        &'a self,
+        applied: &'a Self,
+        manifests: &'a BTreeMap<String, Manifest>,
+    ) -> impl Iterator<Item = &'a str> {
+        let differing = self.0.iter().filter(|(name, wanted)| {
+            let runs_with = |manifest: &Manifest| {
+                let mut flags = wanted.flags();
+                flags.all(|flag| manifest.flags.contains(&flag))
+            };
+            applied.of(name) != *wanted || !manifests.get(*name).is_none_or(runs_with)
+        });
+        differing.map(|(name, _)| name.as_str())
+    }
+}
+
+impl Component {
+    /// Each argument with each of its values.
+    pub fn pairs(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.arguments
+            .iter()
+            .flat_map(|(name, values)| values.iter().map(move |value| (name, value)))
+    }
+
+    /// The arguments as `--name=value`.
+    pub fn flags(&self) -> impl Iterator<Item = String> {
+        self.pairs()
+            .map(|(name, value)| format!("--{name}={value}"))
+    }
+
+    /// The folder of its files on a host. `None`: it has none.
+    pub fn folder(&self) -> Option<String> {
+        (!self.files.is_empty()).then(|| format!("{FOLDER}/{}", short(&digest(&self.files))))
+    }
+
+    /// The entries for kubeadm's `extraArgs`.
+    pub fn extra_args(&self) -> Vec<Value> {
+        self.pairs()
+            .map(|(name, value)| json!({ "name": name, "value": value }))
+            .collect()
+    }
+
+    /// The entries for kubeadm's `extraVolumes`.
+    pub fn extra_volumes(&self) -> Vec<Value> {
+        let volume = |name: &str, host: &str, pod: &str, read_only: bool| {
+            json!({
+                "name": format!("{VOLUME_PREFIX}{name}"),
+                "hostPath": host,
+                "mountPath": pod,
+                "readOnly": read_only,
+                "pathType": "DirectoryOrCreate",
+            })
+        };
+        let writes_log = self
+            .pairs()
+            .any(|(name, value)| name == "audit-log-path" && value.starts_with(AUDIT_LOGS));
+        let log = writes_log.then(|| volume("audit-log", AUDIT_LOGS, AUDIT_LOGS, false));
+        let files = self
+            .folder()
+            .map(|folder| volume("settings", &folder, FOLDER, true));
+        log.into_iter().chain(files).collect()
+    }
+
+    /// Its lines in a ClusterConfiguration.
+    pub(crate) fn lines(&self, indent: &str) -> String {
+        lines(self.extra_args(), self.extra_volumes(), indent)
+    }
+}
+
+/// The lists are JSON, which is also valid YAML.
+fn lines(arguments: Vec<Value>, volumes: Vec<Value>, indent: &str) -> String {
+    [("extraArgs", arguments), ("extraVolumes", volumes)]
+        .into_iter()
+        .filter(|(_, list)| !list.is_empty())
+        .map(|(key, list)| format!("{indent}{key}: {}\n", Value::from(list)))
+        .collect::<Vec<_>>()
+        .concat()
+}

@@ -1,0 +1,7 @@
+//! Conclusions from an observation, which guards, the planner and the assessment share.
+
+pub mod bypass;
+pub mod dry_run;
+pub mod health;
+pub mod next_boot;
+pub mod quorum;

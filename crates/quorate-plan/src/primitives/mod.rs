@@ -1,0 +1,14 @@
+//! Names, addresses, versions and other small values that everything else is made of.
+
+pub mod address;
+pub mod cgroup;
+pub mod diagnostic;
+pub(crate) mod digest;
+pub mod image;
+pub mod name;
+pub mod proxies;
+pub mod secrets;
+pub mod seen;
+pub mod text;
+pub mod version;
+pub mod votes;

@@ -1,0 +1,4 @@
+//! What leaves a run: the calls to hosts, and the events for journal and display.
+
+pub mod event;
+pub mod wire;
