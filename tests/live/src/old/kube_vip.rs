@@ -214,7 +214,7 @@ fn check_workload(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
         .as_u64()
         .context("it has measured")?;
     stage.say(&format!("failed connections: {}", counts()?["newFailed"]));
-    // A request to a pod that was just evicted may time out.
-    stage.check(&format!("its longest gap is {gap_ms} ms"), gap_ms < 15_000);
+    // Both requests of one round may time out at a pod that was just evicted. A drain without a controller manager costs more.
+    stage.check(&format!("its longest gap is {gap_ms} ms"), gap_ms < 11_000);
     Ok(())
 }
