@@ -23,6 +23,8 @@ pub use super::programs::finish;
 pub struct Stage {
     /// The static `quorate`.
     pub quorate: PathBuf,
+    /// The one that the chain began with. A scenario may switch to a build without local hosts.
+    pub(super) first_quorate: PathBuf,
     /// A bundle of the Kubernetes version that the chain starts with.
     pub bundle: PathBuf,
     /// The content of the bundle's `manifest.json`.
@@ -65,6 +67,7 @@ impl Stage {
         fs::create_dir(directory.join("run"))?;
         Ok(Self {
             quorate: path("QUORATE_BINARY")?,
+            first_quorate: path("QUORATE_BINARY")?,
             bundle,
             manifest: serde_json::from_slice(&manifest)?,
             directory: directory.to_owned(),
