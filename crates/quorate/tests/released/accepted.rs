@@ -1,5 +1,5 @@
-//! This release still accepts the commands and files that users wrote for the earlier one, and still prints what scripts read. The lists come from
-//! the earlier release.
+//! This release still accepts the commands and files that users wrote for earlier ones, and still prints what scripts read. The lists come from
+//! those releases.
 
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
 use quorate::{cli::Cli, exit::Exit};
@@ -15,11 +15,16 @@ use crate::{
 /// A placeholder for any value.
 const ANY: &str = "…";
 
+/// The list of the first release, with the additions of the last one.
+fn list(name: &str) -> String {
+    text(name) + &text(&format!("aa65273f/{name}"))
+}
+
 /// Each line is a command with one option or value. An environment variable may precede the command.
 #[test]
 fn commands_and_options_are_accepted() {
     let mut refused = Vec::new();
-    for line in text("commands.txt").lines() {
+    for line in list("commands.txt").lines() {
         let accepted = match line.split_once("=… quorate") {
             Some((variable, command)) if variable.starts_with("QUORATE_") => {
                 reads(variable, command.split_whitespace())
@@ -62,7 +67,7 @@ fn understood(line: &str) -> bool {
 /// Complete command lines from help texts and pages. None of them lacks an option that is required now.
 #[test]
 fn examples_are_accepted() {
-    let text = text("examples.txt");
+    let text = list("examples.txt");
     let refused: Vec<&str> = text
         .lines()
         .filter(|line| Cli::try_parse_from(line.split(' ')).is_err())
@@ -74,7 +79,7 @@ fn examples_are_accepted() {
 async fn error_codes_are_explained() {
     let temporary = tempfile::tempdir().unwrap();
     let lab = Lab::new(temporary.path(), "demo.yaml");
-    for code in text("error-codes.txt").lines() {
+    for code in list("error-codes.txt").lines() {
         let seen = run(&lab, &format!("quorate explain {code}"), String::new()).await;
         assert!(seen.starts_with("[exit 0]"), "{code}: {seen}");
     }
@@ -84,7 +89,7 @@ async fn error_codes_are_explained() {
 #[test]
 fn error_codes_are_written_as_before() {
     let runbooks = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/runbooks");
-    for name in text("error-codes.txt").lines() {
+    for name in list("error-codes.txt").lines() {
         if let Some(code) = RefusalCode::parse(name) {
             assert_eq!(serde_json::to_value(code).unwrap(), name);
             assert!(runbooks.join(format!("{name}.md")).is_file(), "{name}");
@@ -106,7 +111,7 @@ fn exit_codes_are_there() {
 /// Each line is the path of a key, with or without a value: `endpoint.balancer.on=hosts`.
 #[test]
 fn cluster_file_keys_are_accepted() {
-    for line in text("cluster-file-keys.txt").lines() {
+    for line in list("cluster-file-keys.txt").lines() {
         let (place, value) = line.split_once('=').unwrap_or((line, "x"));
         let file = place.rsplit('.').fold(value.to_owned(), |inner, key| {
             match key.strip_suffix("[]") {
