@@ -138,30 +138,34 @@ pub fn compiler_for(progress: &mut Progress, triple: &str) -> Result<PathBuf> {
     Ok(place.join("bin/rustc"))
 }
 
-/// The last release: what users have from it works with this one.
-const LAST_RELEASE: &str = "2c4b1ec5bb26a7b5ad9de1e34fb366658bf98bf4";
+/// The first release: what users have from it works with this one.
+pub const FIRST_RELEASE: &str = "2c4b1ec5bb26a7b5ad9de1e34fb366658bf98bf4";
 
-/// Builds the last release like [`quorate`], from its commit in this repository.
+/// The last release, with the same promise.
+pub const LAST_RELEASE: &str = "aa65273fd063c3bcf499117923f3caef04023ef3";
+
+/// Builds an earlier release like [`quorate`], from its commit in this repository.
 ///
 /// # Errors
 /// When the commit is not there, or the build fails.
-pub fn last_release(progress: &mut Progress) -> Result<PathBuf> {
-    let target = target_directory().join("last-release");
+pub fn earlier_release(progress: &mut Progress, commit: &str) -> Result<PathBuf> {
+    let name = format!("release {commit:.8}");
+    let target = target_directory().join("releases").join(commit);
     let source = target.join("source");
     if !source.exists() {
         let mut git = Command::new("git");
         git.current_dir(root())
             .args(["worktree", "add", "--force", "--detach"])
-            .args([source.as_os_str(), LAST_RELEASE.as_ref()]);
+            .args([source.as_os_str(), commit.as_ref()]);
         let output = git.output().context("failed to run git")?;
         if !output.status.success() {
             bail!(
-                "the last release cannot be checked out:\n{}",
+                "{name} cannot be checked out:\n{}",
                 String::from_utf8_lossy(&output.stderr)
             );
         }
     }
-    static_quorate(progress, "Build the last release", &source, &target)
+    static_quorate(progress, &format!("Build {name}"), &source, &target)
 }
 
 /// A cargo command for the statically linked `quorate` package. All such commands share their compiled dependencies.

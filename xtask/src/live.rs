@@ -33,6 +33,7 @@ pub enum Need {
     Cilium,
     Guest,
     S3,
+    FirstRelease,
     LastRelease,
     OldPrograms,
     Operator,

@@ -63,6 +63,8 @@ pub enum Need {
     Guest,
     /// moto, as a stand-in for S3.
     S3,
+    /// The binary of the first release.
+    FirstRelease,
     /// The binary of the last release.
     LastRelease,
     /// Kubernetes before 1.34 from conda-forge, and etcd 3.5.

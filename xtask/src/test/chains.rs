@@ -13,9 +13,6 @@ use crate::{
     terraform,
 };
 
-/// Where a chain finds the binary of the last release. A person may set it; otherwise it is built.
-const EARLIER_BINARY: &str = "QUORATE_EARLIER_BINARY";
-
 /// A chain is stopped after twice its expected time, and this much more. A new machine first creates the base system of the hosts.
 const TIME_LIMIT_EXTRA: Duration = Duration::from_secs(10 * 60);
 
@@ -78,16 +75,14 @@ impl Test<'_> {
                     Err(why) => return Ok(Err(why)),
                 },
                 Need::S3 => variables.extend(terraform::moto(&mut self.progress, true)?),
-                Need::LastRelease if std::env::var_os(EARLIER_BINARY).is_none() => {
-                    variables.push((EARLIER_BINARY, build::last_release(&mut self.progress)?));
-                }
+                Need::FirstRelease => variables.push(self.earlier(build::FIRST_RELEASE)?),
+                Need::LastRelease => variables.push(self.earlier(build::LAST_RELEASE)?),
                 Need::OldPrograms if !crate::machine::on_path("micromamba") => {
                     return Ok(Err(
                         "its versions of Kubernetes need `micromamba`".to_owned()
                     ));
                 }
                 Need::OldPrograms
-                | Need::LastRelease
                 | Need::Packaging
                 | Need::Guest
                 | Need::Operator
@@ -118,6 +113,12 @@ impl Test<'_> {
             )?;
         }
         Ok(Ok(variables))
+    }
+
+    /// Builds an earlier release. Returns the variable in which a chain finds it.
+    fn earlier(&mut self, commit: &str) -> Result<(&'static str, PathBuf)> {
+        let binary = build::earlier_release(&mut self.progress, commit)?;
+        Ok(("QUORATE_EARLIER_BINARY", binary))
     }
 
     /// Builds the bundle of a version, once. Its Kubernetes is conda-forge's if that can be had.

@@ -225,7 +225,7 @@ impl Stage {
             "init",
             "--name",
             name,
-            // The last release has only this name of the option.
+            // The first release has only this name of the option.
             "--masters",
             &control_plane_nodes,
             "--workers",
@@ -258,7 +258,7 @@ impl Stage {
         let file = self.directory.join(file);
         let text = fs::read_to_string(&file)?;
         let lines = text.split_inclusive('\n');
-        // The file of the last release has no such line, and that release does not know the key.
+        // The file of the first release has no such line, and that release does not know the key.
         let rest: String = lines
             .map(|line| match line.starts_with("backups:") {
                 true => "backups: false\n",

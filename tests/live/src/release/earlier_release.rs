@@ -7,35 +7,40 @@ use quorate_testkit::conform::Happened;
 use serde_json::Value;
 
 use crate::{
+    backup::restore,
     create::bring_up::{healthy, nothing_to_do},
-    harness::{bare::Bare, judge::has_nothing_to_do, stage::Stage},
-    upgrade::minor::KUBECTL,
+    harness::{
+        bare::Bare,
+        judge::{Api, has_nothing_to_do},
+        stage::{Stage, said},
+    },
+    upgrade::{
+        minor::{KUBECTL, name_version},
+        patch::check_version,
+    },
 };
 
 const NAME: &str = "live-earlier";
+const SUBNET: &str = "172.31.83.0/24";
+const CONTROL_PLANE: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
+const WITHIN: Duration = Duration::from_secs(120);
 
-/// The binary of the earlier release. `cargo xtask test` builds it.
+/// The binary of the release that the chain needs. `cargo xtask test` builds it.
 const EARLIER: &str = "QUORATE_EARLIER_BINARY";
 
 /// With a load balancer host.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let file = take_over(stage, "on: hosts, count: 1")?;
+    let file = create(stage, "on: hosts, count: 1")?;
+    take_over(stage, &file)?;
     add_worker(stage, &file)
 }
 
 /// With a shared address.
 pub fn shared(stage: &mut Stage) -> Result<()> {
-    let file = take_over(stage, "on: masters")?;
+    let file = create(stage, "on: masters")?;
+    take_over(stage, &file)?;
     let hosts = Bare::open(NAME)?;
-    let pods = format!("{KUBECTL} -n kube-flannel get pods -o json");
-    let told = || anyhow::Ok(hosts.run("cp-1", &pods)?.matches("FLANNELD_IFACE").count());
-    stage.check_eq("`apply` has not restarted Flannel", &told()?, &0);
-    // The model only knows the Flannel of this release.
-    stage.tell(NAME, Happened::ByHand);
-    stage.succeed(&["tune", "--yes", "-f", &file])?;
-    stage.check_eq("`tune` gives Flannel each node's address", &told()?, &4);
-    healthy(stage, &file, Duration::from_secs(60))?;
-    for node in ["cp-1", "cp-2", "cp-3"] {
+    for node in CONTROL_PLANE {
         let updated = format!(
             "systemctl is-active quorate-shared-address-watchdog && grep /{}/ /etc/quorate/balancer-serves",
             hosts.address(node)?
@@ -48,26 +53,74 @@ pub fn shared(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// The earlier release creates a cluster with this load balancer, and this one applies its file once. Returns the file.
-fn take_over(stage: &mut Stage, balancer: &str) -> Result<String> {
+/// The cluster has the defaults of the earlier release's `init`: a shared address and scheduled backups.
+pub fn backup(stage: &mut Stage, newer: &str) -> Result<()> {
+    let file = stage.cluster(&format!("{NAME}.yaml")).display().to_string();
+    let bundle = stage.bundle.display().to_string();
+    let kubernetes = stage.kubernetes().to_owned();
+    let (token, backup) = as_earlier(stage, |stage| {
+        let components = ["--kubernetes", &kubernetes, "--bundle", &bundle];
+        stage.succeed(&[&["init", "--name", NAME, &file][..], &components].concat())?;
+        stage.settle_in(SUBNET, &file)?;
+        stage.succeed(&["apply", "--yes", "-f", &file])?;
+        Api::of(stage, &file, None)?;
+        Ok((restore::populate(stage)?, restore::create(stage, &file)?))
+    })?;
+    stage.succeed(&["backup", "fetch", "--dir", "scheduled", "-f", &file])?;
+    stage.check_eq(
+        "a scheduled backup of the earlier release is fetched and verified",
+        &fs::read_dir(stage.directory.join("scheduled"))?.count(),
+        &1,
+    );
+    take_over(stage, &file)?;
+
+    let seen = restore::write(stage, "after-the-backup")?;
+    stage.succeed(&["restore", &backup, "--yes", "-f", &file])?;
+    restore::restored(stage, &token, seen, 2)?;
+    stage.check(
+        "what was written after the backup is gone",
+        !restore::exists(stage, "after-the-backup")?,
+    );
+
+    // The backup has the earlier Flannel, so `tune` has work again.
+    name_version(stage, &file, newer)?;
+    stage.succeed(&["apply", "--all", "--yes", "-f", &file])?;
+    check_version(stage, &Bare::open(NAME)?, &CONTROL_PLANE, 4, newer)?;
+    restore::wait_for_replicas(stage, "the restored Deployment still runs", 2);
+    healthy(stage, &file, WITHIN)?;
+    has_nothing_to_do(stage, &["apply", "--yes", "-f", &file])
+}
+
+/// Calls `work` with the earlier release in place of this one.
+fn as_earlier<T>(stage: &mut Stage, work: impl FnOnce(&mut Stage) -> Result<T>) -> Result<T> {
     let earlier = std::env::var_os(EARLIER)
         .with_context(|| format!("{EARLIER} is not set: `cargo xtask test` sets it"))?;
     let current = mem::replace(&mut stage.quorate, earlier.into());
-    let file = stage.local_cluster(NAME, "172.31.83.0/24", 3, 1)?;
-    fs::write(
-        &file,
-        fs::read_to_string(&file)?.replace("on: hosts, count: 1", balancer),
-    )?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
+    let result = work(stage);
     stage.quorate = current;
+    result
+}
 
+/// The earlier release creates a cluster with this load balancer. Returns the file.
+fn create(stage: &mut Stage, balancer: &str) -> Result<String> {
+    as_earlier(stage, |stage| {
+        let file = stage.local_cluster(NAME, SUBNET, 3, 1)?;
+        let text = fs::read_to_string(&file)?.replace("on: hosts, count: 1", balancer);
+        fs::write(&file, text)?;
+        stage.succeed(&["apply", "--yes", "-f", &file])?;
+        Ok(file)
+    })
+}
+
+/// Does what the changelog asks for: `apply` and `tune`, once each.
+fn take_over(stage: &mut Stage, file: &str) -> Result<()> {
     // This release may report that a component is missing which only it installs.
-    let status = stage.quorate(&["status", "-f", &file])?;
+    let status = stage.quorate(&["status", "-f", file])?;
     stage.check(
         "`quorate status` shows a cluster that works",
         matches!(status.status.code(), Some(0 | 10)),
     );
-    let runs = stage.json(&["journal", "list", "-f", &file, "-o", "json"])?;
+    let runs = stage.json(&["journal", "list", "-f", file, "-o", "json"])?;
     stage.check_eq(
         "the journal of the earlier release is read",
         &runs["items"][0]["ended"],
@@ -77,11 +130,26 @@ fn take_over(stage: &mut Stage, balancer: &str) -> Result<String> {
     let state = stage.directory.join("state/quorate/clusters").join(NAME);
     fs::rename(state.join("runs"), stage.directory.join("earlier-runs"))?;
     stage.tell(NAME, Happened::ByHand);
-    no_member_changes(stage, &file)?;
-    stage.succeed(&["apply", "--yes", "-f", &file])?;
-    healthy(stage, &file, Duration::from_secs(60))?;
-    has_nothing_to_do(stage, &["apply", "--yes", "-f", &file])?;
-    Ok(file)
+    no_member_changes(stage, file)?;
+    let applied = said(&stage.succeed(&["apply", "--yes", "-f", file])?);
+    stage.say(&applied);
+    healthy(stage, file, WITHIN)?;
+    tune_flannel(stage, file)?;
+    has_nothing_to_do(stage, &["apply", "--yes", "-f", file])
+}
+
+fn tune_flannel(stage: &mut Stage, file: &str) -> Result<()> {
+    let hosts = Bare::open(NAME)?;
+    let pods = format!("{KUBECTL} -n kube-flannel get pods -o json");
+    let told = || anyhow::Ok(hosts.run("cp-1", &pods)?.matches("FLANNELD_IFACE").count());
+    stage.check_eq("`apply` has not restarted Flannel", &told()?, &0);
+    let plan = said(&stage.succeed(&["plan", "-f", file])?);
+    stage.check("`plan` names `tune`", plan.contains("`quorate tune`"));
+    // The model only knows the Flannel of this release.
+    stage.tell(NAME, Happened::ByHand);
+    stage.succeed(&["tune", "--yes", "-f", file])?;
+    stage.check_eq("`tune` gives Flannel each node's address", &told()?, &4);
+    healthy(stage, file, WITHIN)
 }
 
 fn add_worker(stage: &mut Stage, file: &str) -> Result<()> {
@@ -90,7 +158,7 @@ fn add_worker(stage: &mut Stage, file: &str) -> Result<()> {
     stage.check("the file names one more worker", larger != text);
     fs::write(file, larger)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
-    healthy(stage, file, Duration::from_secs(60))?;
+    healthy(stage, file, WITHIN)?;
     nothing_to_do(stage, file)
 }
 

@@ -1,4 +1,4 @@
-//! What is checked before a release: conformance, installation, the first pages of the manual, the last release.
+//! What is checked before a release: conformance, installation, the first pages of the manual, earlier releases.
 
 pub mod arm64;
 pub mod cargo_install;
@@ -11,7 +11,7 @@ mod guest;
 pub mod readme;
 mod stock_kernel;
 
-use crate::catalogue::{Chain, DEFAULT, Need, OLDEST, Scenario, Tier};
+use crate::catalogue::{Chain, DEFAULT, Need, OLDEST, PATCH_PAIR, Scenario, Tier};
 
 pub const CHAINS: &[Chain] = &[
     Chain {
@@ -62,10 +62,10 @@ pub const CHAINS: &[Chain] = &[
         name: "earlier-release",
         tier: Tier::Release,
         kubernetes: DEFAULT,
-        needs: &[Need::LastRelease],
+        needs: &[Need::FirstRelease],
         scenarios: &[Scenario {
             name: "earlier-release",
-            about: "the last release creates a cluster, and this one continues with it: status, plan, apply, one more worker",
+            about: "the first release creates a cluster, and this one continues with it: status, plan, apply, one more worker",
             run: earlier_release::run,
         }],
     },
@@ -73,11 +73,22 @@ pub const CHAINS: &[Chain] = &[
         name: "earlier-shared-address",
         tier: Tier::Release,
         kubernetes: DEFAULT,
-        needs: &[Need::LastRelease],
+        needs: &[Need::FirstRelease],
         scenarios: &[Scenario {
             name: "earlier-shared-address",
-            about: "one `apply` updates the shared address of a cluster that the last release created",
+            about: "one `apply` updates the shared address of a cluster that the first release created",
             run: earlier_release::shared,
+        }],
+    },
+    Chain {
+        name: "last-release",
+        tier: Tier::Release,
+        kubernetes: PATCH_PAIR,
+        needs: &[Need::LastRelease],
+        scenarios: &[Scenario {
+            name: "last-release",
+            about: "the last release creates a cluster and backups; this one restores and upgrades it",
+            run: |stage| earlier_release::backup(stage, PATCH_PAIR[1]),
         }],
     },
     Chain {
@@ -109,7 +120,7 @@ pub const CHAINS: &[Chain] = &[
         needs: &[],
         scenarios: &[Scenario {
             name: "quickstart",
-            about: "README's first command in a fresh clone, cold but for the builds, and warm",
+            about: "README's quickstart in a fresh clone, cold but for the builds, and warm",
             run: readme::quickstart,
         }],
     },
