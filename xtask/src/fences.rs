@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Result;
 
-use crate::{build, promises};
+use crate::{build, claims};
 
 /// Programs whose commands belong into `console` blocks.
 const PROGRAMS: &[&str] = &[
@@ -107,7 +107,7 @@ impl Runners {
         let ci = read(".ci/run")?;
         let stories = read("terraform/tests/against_moto.py")?;
         Ok(Self {
-            scenarios: promises::scenarios_in_source(files)?,
+            scenarios: claims::scenarios_in_source(files)?,
             ci: ci
                 .lines()
                 .map(|line| line.trim_start_matches("exec ").to_owned())

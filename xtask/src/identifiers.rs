@@ -47,7 +47,7 @@ pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
         for name in names {
             if let Some(word) = retired(name) {
                 findings.push(format!(
-                    "{file}: `{name}` contains `{word}`; docs/glossary.md has the common term"
+                    "{file}: `{name}` contains `{word}`; docs/reference/glossary.md has the common term"
                 ));
             }
         }

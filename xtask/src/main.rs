@@ -6,16 +6,18 @@
 mod bench;
 mod bench_lb;
 mod build;
+mod chart;
+mod claims;
 mod conda;
 mod durations;
 mod fences;
 mod identifiers;
 mod live;
 mod machine;
+mod manual;
 mod operator;
 mod package;
 mod progress;
-mod promises;
 mod pypi;
 mod quickstart;
 mod runs;
@@ -46,6 +48,8 @@ enum Task {
     Test(test::Options),
     /// Copy the durations of the tests that passed here into tests/durations.tsv, by which shards are balanced.
     Durations,
+    /// Draw the chart of docs/performance.md from its table.
+    Chart,
     /// Measure something, most of it side by side with what others do on real hosts, and print ratios.
     Bench(bench::Options),
     /// The Terraform modules and examples, applied against a stand-in for AWS, with Terraform and OpenTofu.
@@ -69,6 +73,7 @@ fn main() -> ExitCode {
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Test(options) => test::run(&options),
         Task::Durations => durations::run(),
+        Task::Chart => chart::run(),
         Task::Bench(options) => bench::run(&options),
         Task::Terraform => terraform::run(),
         Task::Package(options) => package::run(&options),

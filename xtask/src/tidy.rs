@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{build, fences, identifiers, promises, wording};
+use crate::{build, chart, claims, fences, identifiers, manual, wording};
 
 /// Every crate may depend on this one.
 const BASE: &str = "quorate-base";
@@ -125,8 +125,10 @@ fn findings() -> Result<Vec<String>> {
     runbooks(&mut findings)?;
     unlinked_tests(&files, &mut findings)?;
     findings.extend(cycles::findings(&files)?);
-    findings.extend(promises::findings(&files)?);
+    findings.extend(claims::findings(&files)?);
     findings.extend(fences::findings(&files)?);
+    findings.extend(manual::findings(&files)?);
+    findings.extend(chart::findings()?);
     findings.extend(wording::findings(&files)?);
     findings.extend(identifiers::findings(&files)?);
     Ok(findings)

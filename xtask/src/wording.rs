@@ -1,4 +1,4 @@
-//! Checks that users do not read retired terms: the project's old names for things that have a common name. `docs/glossary.md` has both.
+//! Checks that users do not read retired terms: the project's old names for things that have a common name. `docs/reference/glossary.md` has both.
 
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,7 @@ pub fn findings(files: &[PathBuf]) -> Result<Vec<String>> {
         for (number, line) in (1..).zip(text.lines()) {
             if let Some(term) = kind.visible(line).and_then(retired) {
                 findings.push(format!(
-                    "{}:{number}: users read `{term}`; docs/glossary.md has the common term",
+                    "{}:{number}: users read `{term}`; docs/reference/glossary.md has the common term",
                     path.display()
                 ));
             }

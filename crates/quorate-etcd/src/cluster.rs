@@ -1,4 +1,4 @@
-//! Lists and changes the cluster's members. Each method documents the rules that etcd applies. `docs/design/etcd-rules.md` has the error texts.
+//! Lists and changes the cluster's members. Each method documents the rules that etcd applies. `docs/contributing/design/etcd-rules.md` has the error texts.
 
 use std::time::Duration;
 

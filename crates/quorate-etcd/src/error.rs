@@ -15,7 +15,7 @@ const PEER_TEXT_MAX: usize = 300;
 /// Why a call failed.
 ///
 /// Every variant except `Unreachable`, `Broken`, `Deadline`, `SnapshotDamaged` and `Malformed` is a response of etcd 3.6.16.
-/// `docs/design/etcd-rules.md` lists when etcd returns which one.
+/// `docs/contributing/design/etcd-rules.md` lists when etcd returns which one.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EtcdError {

@@ -1,7 +1,7 @@
 //! A client for one etcd member.
 //!
 //! Start at [`Client::connect`]. A client has one channel to one member and never balances over several, because membership changes need to know the
-//! state of *this* member. [`EtcdError`] explains each error and whether the call may have taken effect. `docs/design/etcd-rules.md` lists the rules
+//! state of *this* member. [`EtcdError`] explains each error and whether the call may have taken effect. `docs/contributing/design/etcd-rules.md` lists the rules
 //! by which etcd accepts or refuses a membership change, with its error texts. `tests/real` checks them with a real etcd.
 
 mod client;

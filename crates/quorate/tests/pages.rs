@@ -1,5 +1,5 @@
 //! Runs the console blocks of README and guide that need no hosts. The fence of a block names what runs it, see `tests/live/src/harness/blocks.rs`. Also
-//! validates the parts of cluster files that the pages show.
+//! validates the cluster files that the pages show, and parts of them.
 
 #[path = "../../../tests/live/src/harness/blocks.rs"]
 mod blocks;
@@ -24,7 +24,7 @@ fn pages() -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_part_of_a_cluster_file_is_one_that_quorate_takes() {
+fn the_cluster_files_of_pages_are_valid() {
     let directory = tempfile::tempdir().unwrap();
     // The pages refer to this file. This test does not need a valid key, because only apt uses it.
     fs::write(
@@ -32,26 +32,27 @@ fn a_part_of_a_cluster_file_is_one_that_quorate_takes() {
         "-----BEGIN PGP PUBLIC KEY BLOCK-----\n\n-----END PGP PUBLIC KEY BLOCK-----\n",
     )
     .unwrap();
-    let mut taken = 0;
+    let mut validated = 0;
     for page in pages() {
-        let text = fs::read_to_string(&page).unwrap();
-        for part in blocks::files(&text) {
-            if part.by != "process" {
-                continue;
+        let mut files = blocks::files(&fs::read_to_string(&page).unwrap());
+        files.retain(|file| file.by == "process");
+        for file in &mut files {
+            if !file.text.contains("apiVersion:") {
+                file.text.insert_str(0, WHOLE);
             }
-            let place = format!("{}:{}", page.display(), part.line);
-            fs::write(
-                directory.path().join(&part.name),
-                format!("{WHOLE}{}", part.text),
-            )
-            .unwrap();
-            let line = format!("quorate hosts -f {}", part.name);
-            let said = tell(&line, directory.path(), &place);
-            assert!(said.contains("192.0.2.11"), "{place}: {said}");
-            taken += 1;
+            fs::write(directory.path().join(&file.name), &file.text).unwrap();
+        }
+        // The other files are those that a cluster file names.
+        files.retain(|file| file.text.contains("apiVersion: quorate/v1"));
+        for file in files {
+            let place = format!("{}:{}", page.display(), file.line);
+            let command = format!("quorate validate {}", file.name);
+            let said = tell(&command, directory.path(), &place);
+            assert!(said.contains("is valid"), "{place}: {said}");
+            validated += 1;
         }
     }
-    assert!(taken >= 1, "no page shows a part of a cluster file");
+    assert!(validated >= 2, "only {validated} cluster files");
 }
 
 #[test]

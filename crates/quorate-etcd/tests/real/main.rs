@@ -1,4 +1,4 @@
-//! Checks the rules in `docs/design/etcd-rules.md`, and this client, with a real etcd 3.6.
+//! Checks the rules in `docs/contributing/design/etcd-rules.md`, and this client, with a real etcd 3.6.
 //!
 //! Needs an etcd binary: see [`lab::etcd_binary`].
 

@@ -1,4 +1,4 @@
-//! Takes this host's API server out of service without failing a request of its HTTP/2 clients. Start at [`stop`]; `docs/design/upgrade.md` has the
+//! Takes this host's API server out of service without failing a request of its HTTP/2 clients. Start at [`stop`]; `docs/contributing/design/upgrade.md` has the
 //! reasons. [`hold_etcd_requests`] only pauses its requests to etcd.
 //!
 //! An API server that stops does two things at the same time: it begins to answer 503, and it sends GOAWAY. A request that it reads between the two

@@ -3,7 +3,7 @@
 //! A member serves clients after it has published its name through the log. The leader creates the snapshot for a new learner when it applies its
 //! next entry, which is often this publication. The entry then arrives with the snapshot, the learner never notices that its request was applied, and
 //! repeats it after 7 s (`publishV3` and `applyAll` in etcd 3.6.16). If etcd is restarted with its data, it needs no snapshot and serves within a
-//! tenth of a second. See `docs/design/0003-what-a-join-waits-for.md`.
+//! tenth of a second. See `docs/contributing/design/0003-what-a-join-waits-for.md`.
 
 use std::{
     fs,

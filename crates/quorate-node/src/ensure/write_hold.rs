@@ -1,5 +1,5 @@
 //! Holds back the writes of all API servers while etcd's leadership moves, because etcd would drop them. The leader's host calls [`around`], and the
-//! operator's machine lets each follower's host call [`stand_by`]. `docs/design/etcd-rules.md` has the reasons.
+//! operator's machine lets each follower's host call [`stand_by`]. `docs/contributing/design/etcd-rules.md` has the reasons.
 //!
 //! The hosts agree on the moment through keys in etcd. A follower writes its key to show that it stands by. The leader writes its own as the signal.
 //! Each follower then holds requests back, and writes its key again. No safety depends on this: the leadership also moves if a host does not take part.

@@ -1,4 +1,4 @@
-//! A restore as data: what all its hosts agree on, and how far one host is. `docs/design/restore.md` has the reasons.
+//! A restore as data: what all its hosts agree on, and how far one host is. `docs/contributing/design/restore.md` has the reasons.
 
 use std::{collections::BTreeSet, fmt};
 

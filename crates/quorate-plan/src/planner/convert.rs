@@ -1,6 +1,6 @@
 //! Converts a cluster that another tool created with one control-plane node: it gets the endpoint and the control-plane nodes of its file. Start at
 //! [`plan`]. [`obstacles`] has everything that prevents a conversion, and [`client_check`] finds clients that still use the old address.
-//! `docs/design/0005-conversion.md` explains the order.
+//! `docs/contributing/design/0005-conversion.md` explains the order.
 //!
 //! The original control-plane node keeps serving its old address, so every stage before the first join can be rolled back: see [`super::unconvert`].
 

@@ -1,5 +1,5 @@
 //! Blocks clients outside the cluster at the old API address of a converted cluster, once none of them has connected for a given time. It can also
-//! allow them again. Start at [`retire`]. `docs/design/0005-conversion.md` explains why Quorate cannot do more.
+//! allow them again. Start at [`retire`]. `docs/contributing/design/0005-conversion.md` explains why Quorate cannot do more.
 
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Upgrades Kubernetes in the order of its version skew policy: all API servers, then the add-ons, then the kubelets. `docs/design/upgrade.md` has the
+//! Upgrades Kubernetes in the order of its version skew policy: all API servers, then the add-ons, then the kubelets. `docs/contributing/design/upgrade.md` has the
 //! reasons. Start at [`plan`].
 
 use std::{collections::BTreeSet, num::NonZeroUsize};

@@ -171,7 +171,7 @@ groups! {
         drill = "drill": optional Drill,
     }
 
-    /// The [objectives](../guide/drills.md#objectives) of drills, as times such as `500ms`, `3s` or `1m30s`.
+    /// The [objectives](drills.md#objectives) of drills, as times such as `500ms`, `3s` or `1m30s`.
     Drill "drill" {
         /// The longest time without a response on new connections to the endpoint. Default: 10s, and 5s for `power-loss` and `freeze`.
         new_connection_gap = "newConnectionGap": optional At<String>,
@@ -355,7 +355,7 @@ groups! {
         pods = "pods": optional At<String>,
         /// Addresses of services. Default: 10.96.0.0/12.
         services = "services": optional At<String>,
-        /// The networks or addresses of all hosts. With this key, Quorate [opens the cluster's ports](../hosts.md#firewalls) for them where firewalld or ufw is
+        /// The networks or addresses of all hosts. With this key, Quorate [opens the cluster's ports](hosts.md#firewalls) for them where firewalld or ufw is
         /// active, and the API's for everyone. Default: it changes no firewall.
         open_ports_for = "openPortsFor": optional At<Vec<At<String>>>,
     }

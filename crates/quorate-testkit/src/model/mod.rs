@@ -6,7 +6,7 @@
 //! permit, the lint, whether a step is satisfied, which operator gets the fence, and what a host admits. Only the runner's loop is written
 //! again, see [`operator`]: wherever it waits, anything else may happen first.
 //!
-//! `docs/design/model.md` lists what is modelled, what is not, and how to widen the bounds.
+//! `docs/contributing/design/model.md` lists what is modelled, what is not, and how to widen the bounds.
 
 pub mod bugs;
 mod canon;

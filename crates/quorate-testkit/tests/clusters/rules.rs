@@ -1,4 +1,4 @@
-//! The simulated cluster follows the rules that it claims to follow: etcd's in `docs/design/etcd-rules.md`, with etcd's own error texts, and
+//! The simulated cluster follows the rules that it claims to follow: etcd's in `docs/contributing/design/etcd-rules.md`, with etcd's own error texts, and
 //! kubeadm's about when a component serves. The invariants fail where they must.
 
 use std::{sync::Arc, time::Duration};

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 
 use super::{
     blocks::{Block, Shown, blocks, files},
-    stage::{Stage, finish, said, tail},
+    stage::{Stage, finish, said},
 };
 
 /// The repository's root.
@@ -168,9 +168,8 @@ fn one(stage: &mut Stage, shown: &Shown, directory: &Path, programs: &Path) -> R
     if let Some(line) = misses {
         stage.say(&format!("        not printed: {line}"));
     }
-    if !good || misses.is_some() {
-        stage.say(&tail(&text, 40));
-    }
+    // Pages are shortened from this text.
+    stage.say(&text);
     anyhow::ensure!(good, "`{}` failed ({})", shown.command, output.status);
     Ok(())
 }

@@ -151,7 +151,7 @@ pub fn pause_image(stage: &Stage) -> Result<String> {
 }
 
 /// Boots a cloud image with DHCP. The checks get an etcdctl where Quorate does not look for one.
-fn add_host(
+pub fn boot(
     stage: &Stage,
     hosts: &Bare,
     repositories: &OfficialRepositories,
@@ -164,7 +164,17 @@ fn add_host(
     hosts.ready(host)?;
     hosts.run(host, &repositories.distribution)?;
     stock::like_cloud_image(hosts, host)?;
-    stock::lease_address(hosts, host)?;
+    stock::lease_address(hosts, host)
+}
+
+/// Some of the hosts have a firewall.
+fn add_host(
+    stage: &Stage,
+    hosts: &Bare,
+    repositories: &OfficialRepositories,
+    (host, number): (&str, u8),
+) -> Result<()> {
+    boot(stage, hosts, repositories, (host, number))?;
     match host {
         "cp-2" => stock::start_firewall(hosts, host, "firewalld"),
         "cp-3" | "cp-4" => stock::start_firewall(hosts, host, "ufw"),
@@ -246,21 +256,30 @@ pub fn cluster_file(
         "0",
     ];
     stage.succeed(&[&init[..], &["--kubernetes", &kubernetes, &file]].concat())?;
+    let text = fs::read_to_string(&file)?.replace("192.0.2.", NETWORK);
+    let text = text.replace("  port: 6443\n", "  port: 6443\n  hostsFile: managed\n");
+    fs::write(&file, for_this_site(text, hosts, repositories, registry)?)?;
+    Ok(file)
+}
+
+/// Puts the SSH key and the mirrors into a file that `quorate init` wrote.
+pub fn for_this_site(
+    mut text: String,
+    hosts: &Bare,
+    repositories: &OfficialRepositories,
+    registry: &Registry,
+) -> Result<String> {
     let (identity, mirror) = (hosts.identity("cp-1")?, registry.url());
     let components = format!(
         "source: official, {}, mirrors: {{ registry.k8s.io: \"{mirror}\", ghcr.io: \"{mirror}\" }}",
         repositories.components
     );
-    let mut text = fs::read_to_string(&file)?;
     for (old, new) in [
-        ("192.0.2.", NETWORK),
-        ("  port: 6443\n", "  port: 6443\n  hostsFile: managed\n"),
         ("port: 22", &format!("identity: {}", identity.display())),
         ("source: official", &components),
     ] {
         ensure!(text.contains(old), "`quorate init` writes `{old}`");
         text = text.replace(old, new);
     }
-    fs::write(&file, text)?;
-    Ok(file)
+    Ok(text)
 }

@@ -94,11 +94,11 @@ pub const CHAINS: &[Chain] = &[
     Chain {
         name: "readme",
         tier: Tier::Release,
-        kubernetes: DEFAULT,
-        needs: &[],
+        kubernetes: PATCH_PAIR,
+        needs: &[Need::Packaging],
         scenarios: &[Scenario {
             name: "readme",
-            about: "README's first session, exactly as printed",
+            about: "README's first session, on three stock servers over SSH",
             run: readme::run,
         }],
     },

@@ -13,23 +13,44 @@ use anyhow::{Context, Result, ensure};
 use crate::{
     create::bring_up::healthy,
     harness::{
+        bare::Bare,
         pages::{self, Reading},
         stage::{Stage, finish, said},
+        stock,
     },
+    lifecycle::cluster::{GATEWAY, HOSTS, NETWORK, boot, for_this_site},
+    servers::{official_repository::OfficialRepositories, registry::Registry},
 };
 
-/// README's first session, with another cluster name and network, so that it does not conflict with a user's cluster.
+/// README's first session, on stock servers with official components. Name, network, version, SSH key and mirrors are those of the test.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let directory = workplace(stage)?;
-    stage.cluster("work/cluster.yaml");
-    let after = |stage: &mut Stage, command: &str| {
+    const NAME: &str = "live-readme";
+    let hosts = Bare::make(stage, NAME, &format!("{NETWORK}0/24"), &[])?;
+    let repositories = OfficialRepositories::make(stage, GATEWAY.into())?;
+    repositories.mirror(stage, &stock::PACKAGES)?;
+    let registry = Registry::start(stage, GATEWAY.into())?;
+    for host in HOSTS {
+        boot(stage, &hosts, &repositories, host)?;
+    }
+    let directory = stage.directory.clone();
+    let file = directory.join("cluster.yaml");
+    let after = |_: &mut Stage, command: &str| {
         if command.starts_with("quorate init") {
-            stage.settle_in("172.31.67.0/24", "work/cluster.yaml")?;
+            let text = fs::read_to_string(&file)?;
+            fs::write(
+                &file,
+                for_this_site(text, &hosts, &repositories, &registry)?,
+            )?;
         }
         Ok(())
     };
+    let init = format!("quorate init --kubernetes {}", stage.kubernetes());
     let reading = Reading {
-        words: &[("demo", "live-readme")],
+        words: &[
+            ("prod", NAME),
+            ("10.0.0.", NETWORK),
+            ("quorate init", &init),
+        ],
         directory: &directory,
         after: &after,
     };
@@ -92,7 +113,7 @@ pub fn expect_no_demo(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-/// Runs README's first command twice in a clone of the last commit. The second run finds everything built. The clone has a separate build directory
+/// Runs README's quickstart twice in a clone of the last commit. The second run finds everything built. The clone has a separate build directory
 /// below this repository's.
 pub fn quickstart(stage: &mut Stage) -> Result<()> {
     expect_no_demo(stage)?;

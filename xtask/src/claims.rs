@@ -1,4 +1,4 @@
-//! Checks `docs/promises.md`, which lists claims with their level of proof: each names a test that runs.
+//! Checks `docs/contributing/claims.md`, which lists claims with their level of proof: each names a test that runs.
 
 use std::{
     collections::BTreeSet,
@@ -10,13 +10,13 @@ use anyhow::Result;
 
 use crate::build;
 
-const PAGE: &str = "docs/promises.md";
+const PAGE: &str = "docs/contributing/claims.md";
 
-const REAL_HOSTS: &str = "real hosts";
+const PROVEN: &str = "proven";
 const NOT_YET: &str = "not yet";
 
 /// The allowed levels of proof, in the second column.
-const LEVELS: &[&str] = &["unit", "simulated", REAL_HOSTS, NOT_YET];
+const LEVELS: &[&str] = &["unit", "simulated", PROVEN, NOT_YET];
 
 /// Returns the names of the live scenarios, without benchmarks. It reads them from the source, so that this check needs no build. A scenario
 /// that the catalogue does not list is dead code for the compiler.
@@ -91,7 +91,7 @@ fn check(page: &str, scenarios: &[String], has_tests: impl Fn(&str) -> bool) -> 
         let is_live = !named.is_empty()
             || proof.contains("every chain")
             || paths.iter().any(|path| path.contains("tests/live"));
-        if level == REAL_HOSTS && !is_live {
+        if level == PROVEN && !is_live {
             find("names no test on real hosts".to_owned());
         } else if level != NOT_YET && !is_live && paths.is_empty() {
             find("names no test".to_owned());
@@ -145,13 +145,13 @@ mod tests {
     #[test]
     fn claims_name_what_is_there() {
         finds(
-            "| works | real hosts | scenarios `a`, `b` |\n| x | unit | `crates/x/tests` |\n| y | not yet | |\n",
+            "| works | proven | scenarios `a`, `b` |\n| x | unit | `crates/x/tests` |\n| y | not yet | |\n",
             &[],
         );
         finds(
-            "| works | proven | scenarios `a` and `c`; `crates/y` |\n",
+            "| works | certain | scenarios `a` and `c`; `crates/y` |\n",
             &[
-                "the level `proven`",
+                "the level `certain`",
                 "scenario `c`, and there is none",
                 "no claim names the scenario `b`",
                 "`crates/y`",
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn a_claim_needs_a_test_of_its_level() {
         finds(
-            "| w | real hosts | scenarios `a`, `b` |\n| x | real hosts | `crates/x/tests` |\n| y | unit | obvious |\n",
+            "| w | proven | scenarios `a`, `b` |\n| x | proven | `crates/x/tests` |\n| y | unit | obvious |\n",
             &["`x` names no test on real hosts", "`y` names no test"],
         );
     }
