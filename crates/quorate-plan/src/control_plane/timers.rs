@@ -1,4 +1,4 @@
-//! The timers that decide how fast the control plane replaces a failed leader, and the flags that set them. `docs/guide/failover.md` has the reasons
+//! The timers that decide how fast the control plane replaces a failed leader, and the flags that set them. `docs/reference/settings.md` has the reasons
 //! for the margins.
 
 use std::{collections::BTreeMap, fmt};

@@ -8,7 +8,7 @@ use quorate_plan::spec::ports::{Feature, LOOPBACK, OPENINGS, Party, Protocol};
 pub fn reference() -> String {
     let mut out = String::from(
         "# Ports\n\nThe table lists the connections that a cluster needs. You can block all others. On AWS they are blocked: the security groups of \
-         the [Terraform modules](../guide/aws.md) are generated from this table. Quorate does not open or close ports on existing hosts.\n\n\
+         the [Terraform modules](../guide/aws.md) are generated from this table. On existing hosts, Quorate opens ports only with [`network.openPortsFor`](hosts.md#firewalls).\n\n\
          | to | port | from | only with | why |\n|---|---|---|---|---|\n",
     );
     for row in OPENINGS {
