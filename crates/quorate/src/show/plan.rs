@@ -334,9 +334,9 @@ impl Voters {
             }
         };
         match change {
-            // All stages of a bootstrap show its final result. An interrupted voter comes back.
-            Change::Bootstrap { .. } | Change::Restore { .. } | Change::Interrupt { .. } => {}
-            Change::AddVoter { .. } | Change::RemoveMember { .. } => {
+            // An interrupted voter comes back.
+            Change::Restore { .. } | Change::Interrupt { .. } => {}
+            Change::Bootstrap { .. } | Change::AddVoter { .. } | Change::RemoveMember { .. } => {
                 self.now = Ok((then, healthy_then));
             }
         }
