@@ -50,6 +50,11 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             ("prod", NAME),
             ("10.0.0.", NETWORK),
             ("quorate init", &init),
+            // These are the values of one run.
+            ("of cp-1", "of …"),
+            ("1.61 s", "…"),
+            ("556 writes", "… writes"),
+            ("10 never", "… never"),
         ],
         directory: &directory,
         after: &after,
