@@ -67,9 +67,11 @@ pub fn backup(stage: &mut Stage, newer: &str) -> Result<()> {
         Ok((restore::populate(stage)?, restore::create(stage, &file)?))
     })?;
     stage.succeed(&["backup", "fetch", "--dir", "scheduled", "-f", &file])?;
+    let fetched = fs::read_dir(stage.directory.join("scheduled"))?.flatten();
+    let archives = fetched.filter(|file| file.path().extension() == Some("age".as_ref()));
     stage.check_eq(
         "a scheduled backup of the earlier release is fetched and verified",
-        &fs::read_dir(stage.directory.join("scheduled"))?.count(),
+        &archives.count(),
         &1,
     );
     take_over(stage, &file)?;
@@ -82,7 +84,10 @@ pub fn backup(stage: &mut Stage, newer: &str) -> Result<()> {
         !restore::exists(stage, "after-the-backup")?,
     );
 
-    // The backup has the earlier Flannel, so `tune` has work again.
+    // The backup has the earlier Flannel, so `tune` has work again. The model can derive the starting state of neither plan.
+    for _plan in ["upgrade", "tune"] {
+        stage.tell(NAME, Happened::ByHand);
+    }
     name_version(stage, &file, newer)?;
     stage.succeed(&["apply", "--all", "--yes", "-f", &file])?;
     check_version(stage, &Bare::open(NAME)?, &CONTROL_PLANE, 4, newer)?;
