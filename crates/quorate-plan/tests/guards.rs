@@ -8,7 +8,7 @@ use quorate_plan::{
     permit, state,
 };
 
-use crate::seeing::{empty, id, node, peer, ready_api, seen};
+use crate::seeing::{empty, id, node, peer, ready_api, seen, stall};
 
 fn change(text: &str) -> Change {
     let (verb, names) = text.split_once(' ').expect("a verb and names");
@@ -228,6 +228,28 @@ fn interrupting_a_voter() {
         "interrupt c",
         "missing: host c could not be checked: no route",
     );
+}
+
+#[test]
+fn the_voters_that_stay_have_to_hear_each_other() {
+    for (there, wanted, refused) in [
+        ("a+ b+ c+", "interrupt a", Some("1 of 3")),
+        ("a+ b+ c+", "remove a", Some("1 of 2")),
+        ("a+ b+ c+", "interrupt b", None),
+        ("a+ b+ c+", "remove c then c", None),
+        ("a+ b+ c+ d+ e+", "interrupt a", None),
+        // Both hear d, which can be elected.
+        ("a+ b+ c+ d+ e-", "interrupt a", None),
+        ("a+ b+ c- d=", "remove c then d", None),
+    ] {
+        let mut seen = seen(there);
+        stall(&mut seen, "b", "c");
+        let expected = refused.map_or("allowed".to_owned(), |left| {
+            format!("would leave {left} voters healthy")
+        });
+        let said = says(&seen, wanted);
+        assert!(said.contains(&expected), "{there}: {wanted}: {said}");
+    }
 }
 
 fn request(ensure: HostState, change: Option<Change>, fence: u64) -> Request {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Judge, Problem, ProblemKind, names};
 use crate::{
-    MemberId, NodeName, Observation, Spec,
+    MemberId, NodeName, Observation,
+    derived::peer_links,
     derived::{
         health::{host_of, moved_member},
         next_boot::is_own,
@@ -45,27 +46,6 @@ fn without_quorum(seen: &Observation) -> Vec<&NodeName> {
     seen.etcd.keys().filter(shows_it).collect()
 }
 
-/// Pairs of healthy voters whose second does not hear the first. They follow the same leader, but could not elect the next one.
-pub(super) fn stalled_links<'a>(
-    spec: &'a Spec,
-    seen: &Observation,
-    quorum: &Quorum,
-) -> Vec<(&'a NodeName, &'a NodeName)> {
-    let voters = || {
-        spec.control_plane.keys().filter(|node| matches!(seen.etcd_at(node), Ok(Some(view)) if quorum.healthy.contains(&view.member)))
-    };
-    let pairs = voters().flat_map(|from| voters().map(move |to| (from, to)));
-    pairs
-        .filter(|(from, to)| {
-            seen.system(from).is_some_and(|system| {
-                system
-                    .stalled_peers
-                    .contains(&spec.control_plane[*to].address)
-            })
-        })
-        .collect()
-}
-
 impl Judge<'_> {
     pub(super) fn etcd(&mut self, quorum: &Result<Option<Quorum>, Missing>) {
         let is_lost = has_lost_quorum(self.seen, quorum);
@@ -93,7 +73,7 @@ impl Judge<'_> {
         for node in self.intent.spec.control_plane.keys() {
             self.member(node, quorum);
         }
-        for (from, to) in stalled_links(&self.intent.spec, self.seen, quorum) {
+        for (from, to) in peer_links::stalled(self.seen, quorum) {
             self.problem(
                 ProblemKind::PeerStalled,
                 from,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::hosts::too_little_for_etcd;
 use crate::{
     Intent, NodeName, Observation, Quorum,
-    derived::{bypass, next_boot},
+    derived::{bypass, next_boot, peer_links},
     observation::{StaticPod, Target},
     primitives::votes,
     spec::BalancerSpec,
@@ -75,7 +75,7 @@ pub(super) fn all(
         let member = url.and_then(|url| quorum.by_peer_url(&url));
         member.is_some_and(|(id, _)| quorum.healthy.contains(&id))
     };
-    let is_stalled = !super::etcd::stalled_links(&intent.spec, seen, quorum).is_empty();
+    let is_stalled = !peer_links::stalled(seen, quorum).is_empty();
     let mut roles = vec![
         RoleHolders {
             role: Role::Etcd,

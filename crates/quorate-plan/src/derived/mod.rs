@@ -4,4 +4,5 @@ pub mod bypass;
 pub mod dry_run;
 pub mod health;
 pub mod next_boot;
+pub mod peer_links;
 pub mod quorum;

@@ -9,6 +9,7 @@ use crate::{
     derived::{
         dry_run,
         health::{Condition, host_of},
+        peer_links::votes_without,
         quorum::{Quorum, needed},
     },
     intent::Acceptance,
@@ -218,7 +219,7 @@ pub(super) fn judge_remove(
             needed: needed(voters),
         });
     }
-    judge(change, voters, healthy)?;
+    judge(change, voters, votes_without(seen, quorum, Some(id)))?;
     if let Some(node) = host_of(seen, id, member) {
         can_be_reset(seen, &node)?;
     }
@@ -275,8 +276,11 @@ pub(super) fn judge_interrupt(
         // Its etcd member does not respond, perhaps because of the fault that this change will fix. Then the host's address identifies the member.
         Err(missing) => Some(joining_member(seen, node, quorum)?.ok_or(missing)?),
     };
-    let healthy = quorum.healthy.iter().filter(|id| Some(**id) != own).count();
-    judge(change, quorum.voter_count(), healthy)
+    judge(
+        change,
+        quorum.voter_count(),
+        votes_without(seen, quorum, own),
+    )
 }
 
 fn judge(change: &Change, voters: usize, healthy: usize) -> Result<(), Refusal> {

@@ -28,7 +28,7 @@ use quorate_plan::{
     kubeadm::Peer,
     observation::{
         ApiView, Certificate, Cgroup, Components, DryRun, EtcdView, HostFacts, HostMark,
-        HostReport, Machine, Manifest, Member, Pki, Readyz, Sightings,
+        HostReport, Machine, Manifest, Member, Pki, Readyz, Sightings, System,
     },
 };
 
@@ -92,6 +92,18 @@ pub fn empty(name: &str) -> HostFacts {
         })),
         ..HostFacts::empty(&node(name))
     }
+}
+
+/// What the etcd on `from` sends no longer arrives at `to`.
+pub fn stall(seen: &mut Observation, from: &str, to: &str) {
+    let Some(Seen::Known { value: facts, .. }) = seen.hosts.get_mut(&node(from)) else {
+        panic!("{from} responds")
+    };
+    let Seen::Known { value: machine, .. } = &mut facts.machine else {
+        panic!("it reports its machine")
+    };
+    let system: &mut System = machine.system.get_or_insert_default();
+    system.stalled_peers.insert(address(to));
 }
 
 /// A host that is prepared to join.
