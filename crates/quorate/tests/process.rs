@@ -242,8 +242,10 @@ fn once() {
     let (_, after) = said
         .split_once("Stopping at the next safe point")
         .expect("it was said");
+    // Either load balancer may have been the first.
+    let is_finished = |host| after.contains(&format!("  ok {host}: load balancer listens"));
     assert!(
-        after.contains("  ok lb-1: load balancer listens"),
+        is_finished("lb-1") || is_finished("lb-2"),
         "what is in hand is finished:\n{said}"
     );
     assert!(
