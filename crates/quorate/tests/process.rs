@@ -225,7 +225,7 @@ fn begun(runs: &Path) -> Vec<String> {
     entries
         .iter()
         .filter_map(|entry| match &entry.event {
-            Event::StepStarted { step } => Some(step.ensure.to_string()),
+            Event::StepStarted { step } => Some(format!("{}: {}", step.on, step.ensure)),
             _ => None,
         })
         .collect()
@@ -234,7 +234,7 @@ fn begun(runs: &Path) -> Vec<String> {
 fn once() {
     let directory = directory();
     let mut operator = Operator::start(directory.path(), &[]);
-    begins(directory.path(), "load balancer listens");
+    begins(directory.path(), "lb-1: load balancer listens");
     operator.interrupt();
     operator.says("Stopping at the next safe point. Press Ctrl-C again to stop immediately.");
     let (code, said, _) = operator.end();
@@ -242,10 +242,8 @@ fn once() {
     let (_, after) = said
         .split_once("Stopping at the next safe point")
         .expect("it was said");
-    // Either load balancer may have been the first.
-    let is_finished = |host| after.contains(&format!("  ok {host}: load balancer listens"));
     assert!(
-        is_finished("lb-1") || is_finished("lb-2"),
+        after.contains("  ok lb-1: load balancer listens"),
         "what is in hand is finished:\n{said}"
     );
     assert!(
