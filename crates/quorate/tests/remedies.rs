@@ -325,6 +325,33 @@ async fn certificates_are_renewed_on_a_host_without_its_marker() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_endpoint_is_restored_before_steps_that_depend_on_it() {
+    let trial = Trial::new(PLAIN, &["apply"]).await;
+    trial
+        .suffer(&[
+            "delete-file cp-2 /etc/systemd/system/quorate-lb.service",
+            "delete-file cp-2 /etc/quorate/balancer-serves",
+            "empty-file cp-2 /etc/quorate/ca.crt",
+            "delete-file cp-2 /usr/local/bin/kubelet",
+            "delete-file w-1 /var/lib/kubelet/pki/kubelet-client-current.pem",
+        ])
+        .await;
+    let plan = trial.run("quorate plan -f @/demo.yaml").await;
+    let places = [
+        "load balancer listens on",
+        "load balancer forwards to cp-1",
+        "Share the endpoint's address",
+        "Restore the components of cp-2",
+        "Issue new certificates for the kubelets of workers",
+    ]
+    .map(|text| plan.find(text).expect(&plan));
+    assert!(places.is_sorted(), "{plan}");
+    let said = trial.run("quorate apply --yes -f @/demo.yaml").await;
+    assert!(said.starts_with("[exit 0]"), "{said}");
+    assert_eq!(trial.lab.shared.violations(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn another_operators_lock_comes_before_a_command() {
     let trial = Trial::new(PLAIN, &["apply"]).await;
     trial

@@ -323,7 +323,7 @@ impl<'a> Convergence<'a> {
             .collect()
     }
 
-    fn backend(&self, balancer: &NodeName, first: &NodeName, node: &NodeName) -> Step {
+    pub(super) fn backend(&self, balancer: &NodeName, first: &NodeName, node: &NodeName) -> Step {
         let backend = self.peer(node);
         let address = Spec::apiserver(&self.spec.control_plane[node]);
         // If the load balancer runs on `first`, it has the cluster's CA already.

@@ -20,8 +20,58 @@ use crate::{
 
 /// `None`: no node has lost anything that this plan can restore.
 pub(super) fn restore(intent: &Intent, seen: &Observation) -> Option<Planning> {
-    let planning = Draft::of(|draft| add_all(intent, seen, draft));
-    (!planning.plan.is_empty() || !planning.refused.is_empty()).then_some(planning)
+    let mut planning = Draft::of(|draft| add_all(intent, seen, draft));
+    if planning.plan.is_empty() {
+        return (!planning.refused.is_empty()).then_some(planning);
+    }
+    // A refusal about the endpoint does not hold up the rest. The other plan reports it.
+    let first = Draft::of(|draft| endpoint(intent, seen, draft));
+    planning.plan.stages.splice(0..0, first.plan.stages);
+    Some(planning)
+}
+
+/// Restores the load balancers and the shared address while an API server serves. The other steps may depend on that: a worker requests its
+/// certificate at the endpoint, and a reload of systemd ends a load balancer whose unit is lost. keepalived does not give up the address then if
+/// its check is lost too, because it counts a script that cannot be started as a success.
+fn endpoint(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(), Refusal> {
+    let spec = &intent.spec;
+    let serves = |node: &&NodeName| {
+        next_boot::has_joined(spec, seen, node)
+            && matches!(seen.api_at(node), Ok(Some(view)) if view.readyz.ready)
+    };
+    let serving: Vec<&NodeName> = spec.control_plane.keys().filter(serves).collect();
+    let Some(authority) = next_boot::authority(spec, seen).filter(|_| !serving.is_empty()) else {
+        return Ok(());
+    };
+    let convergence =
+        Convergence::of_foreign(intent, seen, settings(intent, seen)?, BTreeSet::new());
+    let (mut steps, mut sharers) = (Vec::new(), BTreeSet::new());
+    for (node, _) in spec.balancers() {
+        let Ok(facts) = seen.host(node) else { continue };
+        let (Ok(balancer), Ok(sharing)) = (facts.balancer.get(), facts.sharing.get()) else {
+            continue;
+        };
+        // The other plan adds a control-plane node that does not share the address yet, after its peers know it.
+        let shares = sharing.share.is_some();
+        let had_balancer = !spec.control_plane.contains_key(node)
+            || ((shares || balancer.is_some()) && next_boot::has_joined(spec, seen, node));
+        if !had_balancer || !is_own(spec, node, facts) {
+            continue;
+        }
+        // One that works keeps its binary, and its connections.
+        if !matches!(balancer, Some(own) if own.active && !own.binary.is_empty()) {
+            steps.push(convergence.load_balancer(node, Reason::Lost));
+        }
+        steps.extend(
+            serving
+                .iter()
+                .map(|backend| convergence.backend(node, authority, backend)),
+        );
+        sharers.extend(shares.then(|| node.clone()));
+    }
+    draft.stage(seen, "Restore the load balancers", None, steps);
+    convergence.share(draft, &sharers);
+    Ok(())
 }
 
 fn add_all(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(), Refusal> {

@@ -1,6 +1,6 @@
 //! The items of `tests/inventory.tsv` are compared with a new cluster, and lost.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use quorate_testkit::{conform::Happened, inventory::items};
 
 use super::cluster::{Cluster, NAME};
@@ -103,7 +103,12 @@ pub fn files(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
 /// Runs the scenario `lost-components`.
 pub fn components(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    let mut signs = lose(stage, cluster, "cp-2", |path| {
+    // The holder of the shared address is the worst case: the worker needs its load balancer.
+    let assessment = cluster.assessment(stage)?;
+    let holder = assessment["sharedAddress"]["holders"][0]
+        .as_str()
+        .context("no node holds the shared address")?;
+    let mut signs = lose(stage, cluster, holder, |path| {
         !is_kubeadms(path) && !path.ends_with(".json") && !path.contains("backup")
     })?;
     signs.extend(lose(stage, cluster, "w-1", |path| path.ends_with(".pem"))?);

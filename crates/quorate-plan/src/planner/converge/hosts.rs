@@ -40,25 +40,17 @@ impl Convergence<'_> {
                     .into_iter()
                     .chain(system::steps(self.intent, self.seen, node, role));
             steps.extend(states.map(|state| self.host(node, state, Reason::Prerequisite)));
-            let balancer = |port| {
-                let listen = SocketAddr::new([0, 0, 0, 0].into(), port);
-                let binary = self.intent.binary_for(node, self.seen).to_owned();
-                self.host(
-                    node,
-                    HostState::LoadBalancer(state::LoadBalancer { listen, binary }),
-                    Reason::Prerequisite,
-                )
-            };
+            let balancer = || self.load_balancer(node, Reason::Prerequisite);
             if role == Role::ControlPlane && self.spec.shared_address().is_some() {
                 steps.push(self.host(
                     node,
                     HostState::Keepalived(state::Keepalived {}),
                     Reason::Prerequisite,
                 ));
-                steps.push(balancer(ports::BALANCER_ON_CONTROL_PLANE));
+                steps.push(balancer());
             }
             match role {
-                Role::Balancer => steps.push(balancer(self.spec.endpoint.port)),
+                Role::Balancer => steps.push(balancer()),
                 // Another tool installed the node on this host. It already runs and stays as it is, unless this plan resets the host.
                 Role::ControlPlane | Role::Worker
                     if situation::foreign(self.seen, node)
@@ -82,6 +74,20 @@ impl Convergence<'_> {
         draft.stage(self.seen, "Prepare the existing nodes", None, existing);
         system::test_shared_address(self.intent, self.seen, draft);
         old_address_rule::follow(self.intent, self.seen, draft);
+    }
+
+    /// The step that starts the load balancer of a host, from this run's binary.
+    pub(in crate::planner) fn load_balancer(&self, node: &NodeName, because: Reason) -> Step {
+        let port = if self.spec.control_plane.contains_key(node) {
+            ports::BALANCER_ON_CONTROL_PLANE
+        } else {
+            self.spec.endpoint.port
+        };
+        let balancer = state::LoadBalancer {
+            listen: SocketAddr::new([0, 0, 0, 0].into(), port),
+            binary: self.intent.binary_for(node, self.seen).to_owned(),
+        };
+        self.host(node, balancer.into(), because)
     }
 
     /// Refuses to point a name that running nodes use to an address that does not serve them. The line is not postponed either: no node has tried that
