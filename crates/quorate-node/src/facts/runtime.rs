@@ -349,15 +349,15 @@ fn parse_units(text: &str) -> BTreeMap<String, Unit> {
         let Some(name) = field("Id").strip_suffix(".service") else {
             continue;
         };
-        if field("LoadState") == "not-found" {
-            continue;
-        }
         let unit = Unit {
             active: matches!(field("ActiveState"), "active" | "reloading" | "refreshing"),
             enabled: field("UnitFileState") == "enabled",
             state: format!("{}/{}", field("ActiveState"), field("SubState")),
         };
-        found.insert(name.to_owned(), unit);
+        // A unit keeps running when its file is deleted.
+        if unit.active || field("LoadState") != "not-found" {
+            found.insert(name.to_owned(), unit);
+        }
     }
     found
 }
@@ -393,6 +393,13 @@ mod tests {
             let text = format!("Id=quorate-lb.service\nLoadState=loaded\nActiveState={state}\n");
             assert_eq!(parse_units(&text)["quorate-lb"].active, expected, "{state}");
         }
+    }
+
+    #[test]
+    fn a_unit_runs_without_its_file() {
+        let text = "Id=containerd.service\nLoadState=not-found\nActiveState=active\n";
+        let containerd = &parse_units(text)["containerd"];
+        assert!(containerd.active && !containerd.enabled);
     }
 
     #[test]
