@@ -343,7 +343,7 @@ impl Faults {
             "a host that hangs",
             &self.file.right()?,
             5,
-            &["cp-1", "does not answer"],
+            &["cp-1", "the connection timed out"],
         );
         let by_us = self.file.with(
             "local.yaml",

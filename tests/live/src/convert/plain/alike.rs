@@ -52,6 +52,7 @@ const EXCEPTIONS: &[Exception] = &[
     owners("file /etc/containerd/config.toml"),
     owners("file /etc/systemd/system/containerd.service"),
     owners("file /etc/systemd/system/kubelet.service"),
+    owners("file /etc/modules-load.d/90-quorate.conf"),
     owners("file /etc/sysctl.d/90-"),
     owners("line /etc/sysctl.d/90-"),
     owners("setting net.bridge.bridge-nf-call-iptables "),
