@@ -222,14 +222,17 @@ async fn unmount_below(tools: &Tools, folder: &Path) -> Result<(), String> {
 async fn containers_end(work: &Work<'_>) -> Result<(), ActionError> {
     mounts_end(work).await?;
     let units = work.seen.host(work.node)?.units.get()?;
-    if !units.contains_key("containerd") || !command::installed(work.paths, "ctr") {
+    let runtime = units.get("containerd");
+    let Some(runtime) = runtime.filter(|_| command::installed(work.paths, "ctr")) else {
         return Ok(());
-    }
+    };
     // If containerd does not run, containers may still be running.
-    let start = ["start", "containerd.service"];
-    work.tools
-        .run(Command::new("systemctl", TOOL_WITHIN).args(start))
-        .await?;
+    let start = Command::new("systemctl", TOOL_WITHIN).args(["start", "containerd.service"]);
+    let started = work.tools.run(start).await;
+    // systemd may refuse to start a unit that still runs but has lost its file.
+    if !runtime.active {
+        started?;
+    }
     work.wait("every container of Kubernetes to end", || async {
         let done = async {
             let reset = Command::new("kubeadm", TOOL_WITHIN)
