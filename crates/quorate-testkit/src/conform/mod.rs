@@ -104,10 +104,22 @@ pub fn follow(events: &[Event], before: &Left) -> Result<Followed, Diverged> {
             ),
         });
     }
+    let mut walks = (begins.into_iter())
+        .map(|world| Replay::new(intent, plan, world, &before.unfinished).walk(events));
     let mut first = None;
-    for world in begins {
-        match Replay::new(intent, plan, world, &before.unfinished).walk(events) {
-            Ok(followed) => return Ok(followed),
+    while let Some(walk) = walks.next() {
+        match walk {
+            Ok(mut followed) => {
+                // No step is unfinished after such a run. If it did not depend on one, the worlds with and without that effect both remain.
+                if followed.verdict == Some(Verdict::Done) {
+                    for world in walks.flatten().flat_map(|other| other.left.worlds) {
+                        if !followed.left.worlds.contains(&world) {
+                            followed.left.worlds.push(world);
+                        }
+                    }
+                }
+                return Ok(followed);
+            }
             Err(diverged) => {
                 first.get_or_insert(diverged);
             }

@@ -4,7 +4,7 @@ use std::{cell::Cell, collections::BTreeSet};
 
 use quorate_exec::{StopSignal, observe, run};
 use quorate_plan::{
-    Goal, Intent, Missing, NodeName, Plan, Refusal, Seen, protocol::event::Verdict,
+    Event, Goal, Intent, Missing, NodeName, Plan, Refusal, Seen, protocol::event::Verdict,
 };
 use quorate_testkit::{
     World,
@@ -131,6 +131,38 @@ async fn the_start_of_all_machines_is_followed_after_two_runs() {
     });
     let start = apply(&shared, &intent, operator(4), Script::none()).await;
     follow(&start.events, &left).unwrap_or_else(|diverged| panic!("{diverged}"));
+}
+
+/// A journal breaks off in its last step. A complete run for another node does not show whether the host has finished that step.
+#[tokio::test(start_paused = true)]
+async fn an_effect_stays_uncertain_after_a_run_that_does_not_depend_on_it() {
+    let cluster = Cluster {
+        workers: 2,
+        ..Cluster::default()
+    };
+    let (shared, intent) = running(cluster).await;
+    let mut left = Left {
+        worlds: vec![shared.world()],
+        unfinished: Vec::new(),
+    };
+    let one = of(&shared, &intent, &["w-1"]).await;
+    let first = apply(&shared, &one, operator(3), Script::none()).await;
+    let is_effect = |event: &Event| matches!(event, Event::StepStarted { .. });
+    let last = first.events.iter().rposition(is_effect).unwrap();
+    let other = of(&shared, &intent, &["w-2"]).await;
+    let second = apply(&shared, &other, operator(4), Script::none()).await;
+    assert_eq!(second.verdict, Some(Verdict::Done), "{}", second.text());
+    for events in [&first.events[..=last], &second.events] {
+        let followed = follow(events, &left).unwrap_or_else(|diverged| panic!("{diverged}"));
+        left = followed.left;
+    }
+    let is_complete = |world: &World| {
+        quorate_plan::plan(&one, &world.observe(&one))
+            .plan
+            .is_empty()
+    };
+    let possible: BTreeSet<bool> = left.worlds.iter().map(is_complete).collect();
+    assert_eq!(possible, [false, true].into());
 }
 
 #[tokio::test(start_paused = true)]
