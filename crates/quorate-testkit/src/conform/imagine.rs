@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_plan::{
-    Ensure, Fence, HostState, InfraState, Intent, MemberId, NodeName, Place, Plan, Planning, Spec,
-    Step,
+    Ensure, Fence, HostState, InfraState, Intent, MemberId, NodeName, Observation, Place, Plan,
+    Planning, Spec, Status, Step,
     kubeadm::ClusterSettings,
     observation::{MachineKind, Power},
     plan, state,
@@ -203,8 +203,11 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
             world.power_off(node);
         }
     }
-    let real =
-        |plan: &Plan| -> Vec<Step> { plan.steps().filter(|step| !waits(step)).cloned().collect() };
+    let seen = world.observe(intent);
+    let real = |plan: &Plan| -> Vec<Step> {
+        let is_real = |step: &&Step| !waits(step) && !has_reconnected(step, &seen);
+        plan.steps().filter(is_real).cloned().collect()
+    };
     let mut instead = None;
     for world in led_by_anybody(world) {
         match planned(intent, &world) {
@@ -214,6 +217,22 @@ pub(super) fn begins(mut world: World, intent: &Intent, approved: &Plan) -> Resu
         }
     }
     Err(instead.unwrap_or_default())
+}
+
+/// Whether this step is satisfied, and depends on a client's connection. A plan has such a step if the client has not yet reconnected after a restart
+/// of an API server, which no journal records. The run still may not start the step.
+fn has_reconnected(step: &Step, seen: &Observation) -> bool {
+    let connects = matches!(
+        step.ensure,
+        Ensure::Host(
+            HostState::Proxy(_)
+                | HostState::Kubeconfigs(state::Kubeconfigs {
+                    control_plane_node: false,
+                    ..
+                })
+        )
+    );
+    connects && matches!(step.status(seen), Status::Reached(_))
 }
 
 /// The plan that the planner returns instead. If its text is the same, the result also contains the first step that differs.

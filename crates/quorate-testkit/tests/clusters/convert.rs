@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_plan::{
-    Fence, Goal, HostState, Intent, Observation, Refusal, Seen,
+    Event, Fence, Goal, HostState, Intent, Observation, Refusal, Seen,
     intent::Checkpoint,
     kubeadm::KUBE_PROXY,
     observation::{Arguments, ConnectedClient, HostConversion},
@@ -434,4 +434,49 @@ async fn labels_and_taints_of_the_node_object_are_reported_and_do_not_block() {
     let command = "`kubectl label node cp-2 cp-3 env=prod`";
     assert!(label.what.contains(command), "{label:?}");
     assert_eq!(plan(&intent, &seen).refused, []);
+}
+
+/// The second plan is made before kube-proxy and the worker's kubelet have reconnected, so it has their steps again.
+#[tokio::test(start_paused = true)]
+async fn a_run_may_plan_the_steps_of_clients_that_reconnect_but_not_start_them() {
+    let (shared, whole) = existing(cluster(false)).await;
+    let paused = converts(false, Some(Checkpoint::Kubeconfigs));
+    let first = apply(&shared, &paused, operator(2), Script::none()).await;
+    let left = Left {
+        worlds: vec![shared.world()],
+        unfinished: Vec::new(),
+    };
+    let second = apply(&shared, &whole, operator(3), Script::none()).await;
+    assert_eq!(second.verdict, Some(Verdict::Done), "{}", second.text());
+    let Event::Started { plan: earlier, .. } = &first.events[0] else {
+        panic!("{}", first.text());
+    };
+    for title in [
+        "Restart kube-proxy on one node",
+        "Switch w-1 to the endpoint",
+    ] {
+        let stage = earlier.stages.iter().find(|stage| stage.title == title);
+        let stage = stage.expect(title);
+        let mut events = second.events.clone();
+        let Event::Started { plan, .. } = &mut events[0] else {
+            panic!("{}", second.text());
+        };
+        plan.stages.push(stage.clone());
+        let number = plan.stages.len();
+        follow(&events, &left).unwrap_or_else(|diverged| panic!("{title}: {diverged}"));
+
+        events.pop();
+        events.extend([
+            Event::StageStarted {
+                number,
+                title: title.into(),
+                change: None,
+            },
+            Event::StepStarted {
+                step: Box::new(stage.steps[0].clone()),
+            },
+        ]);
+        let diverged = follow(&events, &left).expect_err(title);
+        assert_eq!(diverged.event, events.len(), "{diverged}");
+    }
 }
