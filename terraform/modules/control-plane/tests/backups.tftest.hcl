@@ -4,6 +4,10 @@ mock_provider "aws" {
   mock_data "aws_iam_policy_document" {
     defaults = { json = "{}" }
   }
+  # OpenTofu's mock does not keep an address that it has generated.
+  mock_resource "aws_instance" {
+    defaults = { private_ip = "10.0.0.10" }
+  }
   mock_resource "aws_lb" {
     defaults = { arn = "arn:aws:elasticloadbalancing:eu-central-1:123456789012:loadbalancer/net/demo-api/0123456789abcdef" }
   }
@@ -35,13 +39,15 @@ run "off_by_default" {
   }
 }
 
+# OpenTofu can read only the previous run's outputs, and only in `variables`.
 run "enabled_for_an_existing_cluster" {
   variables {
-    backup_bucket = { name = "demo-backups" }
+    backup_bucket   = { name = "demo-backups" }
+    earlier_cluster = run.off_by_default.quorate_cluster
   }
 
   assert {
-    condition     = output.quorate_cluster == run.off_by_default.quorate_cluster
+    condition     = output.quorate_cluster == var.earlier_cluster
     error_message = "The description of the cluster changed."
   }
   assert {
@@ -117,7 +123,7 @@ run "another_name_keeps_the_bucket" {
   }
 
   assert {
-    condition     = output.backup_url == run.enabled_for_an_existing_cluster.backup_url
+    condition     = output.backup_url == "s3://demo-backups/backups?region=eu-central-1"
     error_message = "Seen: ${output.backup_url}."
   }
 }
