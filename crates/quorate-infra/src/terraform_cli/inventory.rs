@@ -47,11 +47,7 @@ fn read(program: &Path, directory: &Path, within: Duration) -> Result<Inventory,
 #[cfg(test)]
 mod tests {
     use std::{
-        error::Error as _,
-        fs,
-        io::Read as _,
-        os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
-        path::PathBuf,
+        error::Error as _, fs, io::Read as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf,
     };
 
     use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -63,8 +59,14 @@ mod tests {
     /// An executable script in place of Terraform.
     fn program(directory: &Path, script: &str) -> PathBuf {
         let file = directory.join("terraform");
-        fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+        let text = directory.join("script");
+        fs::write(&text, format!("#!/bin/sh\n{script}\n")).unwrap();
+        // A process that another test starts meanwhile would inherit a descriptor for writing, and the file could not be executed.
+        let installed = std::process::Command::new("install")
+            .arg(text)
+            .arg(&file)
+            .status();
+        assert!(installed.unwrap().success());
         file
     }
 
