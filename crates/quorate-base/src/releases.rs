@@ -187,6 +187,12 @@ pub const OBSOLETE_KUBELET_FLAG: (&str, u32) = ("--pod-infra-container-image=", 
 /// The first minor version that does not support containerd 1.x.
 pub const NEEDS_CONTAINERD_2_SINCE: u32 = 36;
 
+/// The first minor version whose kubelet ignores static pods that name objects of the API.
+pub const STATIC_PODS_STAND_ALONE_SINCE: u32 = 34;
+
+/// The first minor version that mounts all volumes with an SELinux label, instead of labelling their files.
+pub const SELINUX_MOUNT_SINCE: u32 = 37;
+
 /// From this minor version on, `--peer-ca-file` alone turns the mixed version proxy on. Earlier API servers do not start with it.
 pub const PEER_PROXY_SINCE: u32 = 36;
 

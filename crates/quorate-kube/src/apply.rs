@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::encoded;
 use crate::manifest::{Document, documents};
-use crate::{Client, KubeError, PatchKind};
+use crate::{Client, KubeError, PatchKind, Reason};
 
 /// The field manager of server-side apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +16,17 @@ pub struct FieldManager<'a> {
     pub name: &'a str,
     /// Whether to take over fields that another manager owns. Otherwise they cause a [`crate::Reason::Conflict`].
     pub force: bool,
+}
+
+/// What happens to an object of a manifest that exists already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Existing {
+    /// It is applied.
+    Apply,
+    /// It is applied without the fields that others have changed since this manager applied it.
+    KeepChanges,
+    /// It stays as it is.
+    Keep,
 }
 
 /// An object that was applied.
@@ -131,6 +142,21 @@ impl Client {
         manager: FieldManager<'_>,
         within: Duration,
     ) -> Result<Vec<Applied>, ApplyError> {
+        self.apply_with(manifest, manager, Existing::Apply, within)
+            .await
+    }
+
+    /// Like [`Self::apply`], with a choice for the objects that exist.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub async fn apply_with(
+        &self,
+        manifest: &str,
+        manager: FieldManager<'_>,
+        existing: Existing,
+        within: Duration,
+    ) -> Result<Vec<Applied>, ApplyError> {
         let mut applied = Vec::new();
         // Parse all documents before sending the first, so that an error in the last one does not leave the manifest half applied.
         for document in documents(manifest)? {
@@ -163,10 +189,24 @@ impl Client {
                 namespace.as_deref(),
                 &document.name,
             );
-            let object = self
-                .patch(&path, PatchKind::Apply(manager), &document.object, within)
-                .await
-                .map_err(call)?;
+            let stored = match existing {
+                Existing::Apply => None,
+                Existing::Keep | Existing::KeepChanges => match self.get(&path, within).await {
+                    Err(error) if error.reason() == Some(&Reason::NotFound) => None,
+                    answer => Some(answer.map_err(call)?),
+                },
+            };
+            let object = match stored {
+                Some(stored) if existing == Existing::Keep => stored,
+                stored => {
+                    let mut wanted = document.object.clone();
+                    if let Some(stored) = &stored {
+                        crate::managed::leave_out_changed(&mut wanted, stored, manager.name);
+                    }
+                    let patched = self.patch(&path, PatchKind::Apply(manager), &wanted, within);
+                    patched.await.map_err(call)?
+                }
+            };
             applied.push(Applied {
                 kind: document.kind,
                 namespace,

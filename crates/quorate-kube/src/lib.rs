@@ -14,12 +14,13 @@ mod connect;
 mod dial;
 mod error;
 mod kubeconfig;
+mod managed;
 mod manifest;
 mod servers;
 mod watch;
 
 pub use api::{List, Listing, PatchKind, Readyz};
-pub use apply::{Applied, ApplyError, FieldManager};
+pub use apply::{Applied, ApplyError, Existing, FieldManager};
 pub use client::{Client, Connection, Content, Request, Response, Timings};
 pub use error::{KubeError, Phase, Reason};
 pub use kubeconfig::{Credentials, Kubeconfig, KubeconfigError};

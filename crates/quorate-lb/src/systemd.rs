@@ -91,7 +91,7 @@ pub fn unit(binary: &Path, config: &Path) -> Result<String, UnitError> {
     let (binary, config) = (quoted(binary)?, quoted(config)?);
     Ok(format!(
         "\
-# Written by Quorate; changes are overwritten.
+# Written by Quorate, which stops updating this file if you edit it.
 [Unit]
 Description=Quorate load balancer for kube-apiservers
 After=network-online.target

@@ -29,7 +29,7 @@ const LATER: &str = concat!(
     "/../quorate/tests/released/f72e953c"
 );
 
-fn later_host() -> Paths {
+pub(crate) fn later_host() -> Paths {
     Paths::below(format!("{LATER}/host"))
 }
 

@@ -140,6 +140,7 @@ pub(crate) fn ready_api() -> ApiView {
         compatibility: None,
         served_not_after: None,
         forbids_admin: false,
+        calico_guesses_addresses: false,
         proxy_sets_conntrack_limit: Seen::now(false),
         unreachable_webhooks: untold(),
         absent_objects: untold(),

@@ -64,7 +64,7 @@ pub struct ClusterSettings {
     pub services: String,
     /// Image references by role, as in [`crate::intent::BundleRef::images`].
     pub images: BTreeMap<String, String>,
-    /// The properties of the machines that the kubelets' common settings are for. Each host puts its own cgroup driver into them.
+    /// The properties of the machines that the kubelets' common settings are for. Each host puts its own into them.
     pub kind: MachineKind,
     /// The original configuration of a cluster that another tool created. Everything but the endpoint and the names comes from it. `None`: Quorate
     /// created the cluster.
@@ -93,6 +93,12 @@ pub const KUBE_PROXY: &str = "kube-system/kube-proxy";
 
 /// The line in kube-proxy's configuration that selects its mode. A cluster with another mode keeps it.
 pub const PROXY_MODE: &str = "mode: iptables";
+
+/// The kubelet's default limits are 10 % and 15 % of the disk. On a large disk that others fill too, the kubelet would take its node out of use while
+/// dozens of gigabytes are still free. No image is removed, because there is no registry to pull it from again. Inodes have no limit: btrfs always
+/// reports that none are free.
+const SHARED_DISK: &str = "evictionHard:\n  imagefs.available: 1Gi\n  memory.available: 100Mi\n  nodefs.available: 1Gi\n  \
+    nodefs.inodesFree: \"0%\"\nimageGCHighThresholdPercent: 100\n";
 
 impl ClusterSettings {
     /// The value that a host records as [`crate::observation::DryRun::settings`] after it rendered manifests from these settings.
@@ -259,13 +265,22 @@ impl ClusterSettings {
             out.push_str("failSwapOn: false\n");
         }
         if self.kind.shared_disk {
-            // The kubelet's default limits are 10 % and 15 % of the disk. On a large disk that others fill too, the kubelet would take its node out
-            // of use while dozens of gigabytes are still free. No image is removed, because there is no registry to pull it from again.
-            // Inodes have no limit: btrfs always reports that none are free.
-            out.push_str(
-                "evictionHard:\n  imagefs.available: 1Gi\n  memory.available: 100Mi\n  nodefs.available: 1Gi\n  \
-                 nodefs.inodesFree: \"0%\"\nimageGCHighThresholdPercent: 100\n",
-            );
+            out.push_str(SHARED_DISK);
+        }
+        out
+    }
+
+    /// The merge patch that adapts the kubelets' common configuration to a machine. That of another tool's cluster only gets the cgroup driver.
+    pub fn kubelet_patch(&self, own: MachineKind) -> String {
+        let mut out = own.cgroup.kubelet_settings();
+        if self.adopted.is_none() {
+            // Permission for swap is not taken back: the owner may have given it.
+            out.push_str(if own.swap { "failSwapOn: false\n" } else { "" });
+            out.push_str(match (self.kind.shared_disk, own.shared_disk) {
+                (false, true) => SHARED_DISK,
+                (true, false) => "evictionHard: null\nimageGCHighThresholdPercent: null\n",
+                (false, false) | (true, true) => "",
+            });
         }
         out
     }
@@ -479,6 +494,30 @@ mod tests {
                 assert_eq!(read["nodeRegistration"]["name"], name);
             }
         }
+    }
+
+    #[test]
+    fn a_worker_gets_the_settings_for_its_own_machine() {
+        let mut settings = adopted(&[], &[]);
+        let server = settings.kind;
+        let container = MachineKind {
+            swap: true,
+            shared_disk: true,
+            ..server
+        };
+        assert_eq!(settings.kubelet_patch(container), "cgroupDriver: systemd\n");
+        settings.adopted = None;
+        assert!(
+            settings
+                .kubelet_patch(container)
+                .contains("failSwapOn: false\nevictionHard:\n")
+        );
+        settings.kind = container;
+        assert!(
+            settings
+                .kubelet_patch(server)
+                .contains("evictionHard: null")
+        );
     }
 
     #[test]

@@ -95,6 +95,7 @@ fn hosts_must_be_empty() {
             files: [].into(),
             encryption: None,
             added_mounts: Default::default(),
+            container: Default::default(),
             proxies: [].into(),
         };
         facts.manifests = Seen::now([("etcd".to_owned(), manifest)].into());

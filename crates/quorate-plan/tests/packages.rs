@@ -61,6 +61,7 @@ fn with_kubelet(kubelet: Option<(&str, bool)>) -> Components {
         configuration: runtime().digest(Some(&packages())),
         edited: Default::default(),
         configured_for: None,
+        drivers_differ: false,
         packages: Some(there),
     }
 }

@@ -512,6 +512,7 @@ fn leave_behind(world: &mut World, words: &[&str]) {
         ["node", name, at] => {
             let object = Node {
                 other_flannel_address: None,
+                other_calico_address: None,
                 ready: false,
                 reason: "Kubelet stopped posting node status.".into(),
                 pressures: BTreeSet::new(),

@@ -30,6 +30,7 @@ pub(super) async fn describe(
     manifests.retain(|name, _| FILES.contains(&name.as_str()));
     for manifest in manifests.values_mut() {
         manifest.added_mounts.clear();
+        manifest.container = Default::default();
     }
     let api = report.api.get().ok().and_then(Option::as_ref);
     // Only an API server can read ConfigMaps that a KMS encrypts.

@@ -50,8 +50,12 @@ impl Filter {
                 .filter(|(_, program)| program.starts_with("sshd"))
                 .map(|(port, _)| port),
         );
+        let mut endpoint = BTreeSet::new();
         if traffic == Traffic::All {
-            others.extend(resolve::resolve(paths, &Tools::default(), &spec.endpoint.host).await?);
+            endpoint.extend(resolve::resolve(paths, &Tools::default(), &spec.endpoint.host).await?);
+            endpoint.extend(spec.shared_address());
+            endpoint.retain(IpAddr::is_ipv4);
+            others.extend(&endpoint);
             for unit in [shared_address::UNIT, "keepalived.service"] {
                 if !units::is_stopped(unit).await? {
                     units.push(unit.to_owned());
@@ -59,9 +63,20 @@ impl Filter {
             }
         }
         others.retain(IpAddr::is_ipv4);
-        let api = [6443, BALANCER_ON_CONTROL_PLANE, spec.endpoint.port].into();
+        let (mut api, port) = (
+            BTreeSet::from([6443, BALANCER_ON_CONTROL_PLANE]),
+            spec.endpoint.port,
+        );
+        // At a node's own address, an ingress controller may have the endpoint's port.
+        let endpoint = match facts.kubeconfigs.get()?.is_empty() {
+            true => {
+                api.insert(port);
+                None
+            }
+            false => (!endpoint.is_empty()).then(|| (set(&endpoint), port)),
+        };
         Ok(Self {
-            commands: commands(traffic, &set(&others), &set(&ssh), &set(&api)),
+            commands: commands(traffic, &set(&others), &set(&ssh), &set(&api), endpoint),
             units,
         })
     }
@@ -109,12 +124,18 @@ fn set(items: &BTreeSet<impl Display>) -> String {
 }
 
 /// One transaction. Its chains see packets as they are on the wire: before any address is translated, and after all are.
-fn commands(traffic: Traffic, others: &str, ssh: &str, api: &str) -> String {
+fn commands(
+    traffic: Traffic,
+    others: &str,
+    ssh: &str,
+    api: &str,
+    endpoint: Option<(String, u16)>,
+) -> String {
     let (from, to) = (
         format!("incoming ip saddr {others}"),
         format!("outgoing ip daddr {others}"),
     );
-    let lost = match traffic {
+    let mut lost = match traffic {
         Traffic::All => vec![
             from,
             to,
@@ -129,6 +150,10 @@ fn commands(traffic: Traffic, others: &str, ssh: &str, api: &str) -> String {
             .flat_map(|host| ["sport", "dport"].map(|port| format!("{host} tcp {port} 2380")))
             .collect(),
     };
+    if let Some((addresses, port)) = endpoint {
+        lost.push(format!("incoming ip daddr {addresses} tcp dport {port}"));
+        lost.push(format!("outgoing ip saddr {addresses} tcp sport {port}"));
+    }
     let mut all = vec![
         format!("add table ip {TABLE}"),
         format!("add chain ip {TABLE} lost"),

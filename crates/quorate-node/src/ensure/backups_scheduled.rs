@@ -1,6 +1,10 @@
 //! Ensures that a systemd timer takes backups on this host, and takes the first one. Stored backups are never deleted here.
 
-use quorate_plan::{Permit, spec::schedule::ScheduledBackups, state};
+use quorate_plan::{
+    Permit,
+    spec::schedule::{BackupSchedule, ScheduledBackups},
+    state,
+};
 
 use super::{Act, Work, load_balancer};
 use crate::{
@@ -9,7 +13,8 @@ use crate::{
         self,
         backups::{FAILURE, SCHEDULE, SERVICE, TIMER},
     },
-    system::{command::Command, durable},
+    runtime::own_files,
+    system::{command::Command, durable, paths::Paths},
 };
 
 impl Act for state::BackupsScheduled {
@@ -18,32 +23,7 @@ impl Act for state::BackupsScheduled {
             return remove(work).await;
         };
         let (paths, binary) = (work.paths, &self.binary);
-        load_balancer::check(&paths.binaries().join(format!("quorate-{binary}")), binary)?;
-        let program = crate::programs::binary::install(paths, binary)?;
-        let head = "# Written by Quorate; changes are overwritten.\n[Unit]\nDescription=Verified backup of the Kubernetes control plane\n";
-        // `User` sets HOME, where AWS's profiles are. The time limit is an hour for the turn, and two for the backup.
-        let service = format!(
-            "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\nUser=root\n\
-             ExecStart={program} node scheduled-backup\n\
-             ExecStopPost={program} node after-scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
-        );
-        let hours = match schedule.every_hours {
-            24 => "00".to_owned(),
-            every => format!("00/{every}"),
-        };
-        // The timers of a cluster fire together, so that one node takes the backup while the others wait for its copy. Clusters differ in the minute.
-        let cluster = facts::mark(paths)?.map(|mark| mark.cluster.to_string());
-        let minute = cluster
-            .unwrap_or_default()
-            .bytes()
-            .fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 59)
-            + 1;
-        let timer = format!(
-            "{head}\n[Timer]\nOnCalendar=*-*-* {hours}:{minute:02}:00 UTC\nAccuracySec=10ms\nPersistent=true\n\n\
-             [Install]\nWantedBy=timers.target\n"
-        );
-        durable::write_if_different(&paths.unit(SERVICE), service.as_bytes(), 0o644)?;
-        durable::write_if_different(&paths.unit(TIMER), timer.as_bytes(), 0o644)?;
+        write_units(paths, schedule, binary)?;
         // Until a backup with this schedule has succeeded, the stored ones may be for other recipients.
         durable::write(
             &paths.state(FAILURE),
@@ -78,13 +58,48 @@ impl Act for state::BackupsScheduled {
     }
 }
 
+/// Writes the timer and its service.
+pub(super) fn write_units(
+    paths: &Paths,
+    schedule: &BackupSchedule,
+    binary: &str,
+) -> Result<(), ActionError> {
+    load_balancer::check(&paths.binaries().join(format!("quorate-{binary}")), binary)?;
+    let program = crate::programs::binary::install(paths, binary)?;
+    let head = "# Written by Quorate, which stops updating this file if you edit it.\n[Unit]\nDescription=Verified backup of the Kubernetes control plane\n";
+    // `User` sets HOME, where AWS's profiles are. The time limit is an hour for the turn, and two for the backup.
+    let service = format!(
+        "{head}After=containerd.service kubelet.service\nStartLimitIntervalSec=0\n\n[Service]\nType=oneshot\nUser=root\n\
+             ExecStart={program} node scheduled-backup\n\
+             ExecStopPost={program} node after-scheduled-backup\nTimeoutStartSec=3h\nNice=10\nLimitCORE=0\n"
+    );
+    let hours = match schedule.every_hours {
+        24 => "00".to_owned(),
+        every => format!("00/{every}"),
+    };
+    // The timers of a cluster fire together, so that one node takes the backup while the others wait for its copy. Clusters differ in the minute.
+    let cluster = facts::mark(paths)?.map(|mark| mark.cluster.to_string());
+    let minute = cluster
+        .unwrap_or_default()
+        .bytes()
+        .fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 59)
+        + 1;
+    let timer = format!(
+        "{head}\n[Timer]\nOnCalendar=*-*-* {hours}:{minute:02}:00 UTC\nAccuracySec=10ms\nPersistent=true\n\n\
+             [Install]\nWantedBy=timers.target\n"
+    );
+    own_files::write(paths, own_files::unit(SERVICE), &service, 0o644)?;
+    own_files::write(paths, own_files::unit(TIMER), &timer, 0o644)?;
+    Ok(())
+}
+
 /// Removes the schedule.
 pub(super) async fn remove(work: &Work<'_>) -> Result<(), ActionError> {
     let paths = work.paths;
     if paths.unit(TIMER).exists() {
         work.systemctl(&["disable", "--now", TIMER]).await?;
-        durable::remove(&paths.unit(SERVICE))?;
-        durable::remove(&paths.unit(TIMER))?;
+        own_files::remove(paths, own_files::unit(SERVICE))?;
+        own_files::remove(paths, own_files::unit(TIMER))?;
         work.systemctl(&["daemon-reload"]).await?;
     }
     durable::remove(&paths.state(FAILURE))?;

@@ -10,13 +10,16 @@ use quorate_kube::{Client, Credentials, KubeError, PatchKind, Reason};
 use quorate_plan::{
     Permit,
     kubeadm::{ClusterSettings, Peer},
-    observation::Owner,
+    observation::{KubeadmConfig, Owner},
     state,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::{ANSWER_WITHIN, Act, Work, apiserver, cluster_info::with_server, network_pods, note};
+use super::{
+    ANSWER_WITHIN, Act, Work, apiserver, cluster_info::with_server, config_map, network_pods, note,
+    objects,
+};
 use crate::{
     error::ActionError,
     kubernetes::{
@@ -59,7 +62,6 @@ impl Act for state::ClusterConfig {
             present(proxy).map_err(ActionError::kube("reading kube-proxy's configuration"))?;
         let extra = Extra {
             token: Some(token.reveal()),
-            proxy_mode: proxy.as_ref().and_then(proxy_mode),
             ..Extra::default()
         };
         let kubeadm = Kubeadm::new(
@@ -70,33 +72,53 @@ impl Act for state::ClusterConfig {
             &extra,
             work.patience,
         )?;
-        work.progress.say("uploading kubeadm's configuration");
-        kubeadm
-            .phase_with(&["upload-config", "all"], &flags)
+        let stored = crate::facts::adopted(&client).await;
+        let stored = stored.map_err(ActionError::kube("reading kubeadm's configuration"))?;
+        let has_endpoint =
+            |it: &KubeadmConfig| it.has_endpoint(&settings.endpoint, Some(node.address));
+        let is_current =
+            stored.is_some_and(|it| has_endpoint(&it) && it.kubernetes == settings.kubernetes);
+        // This comes first, because an interrupted action would not see the old endpoint again.
+        if proxy.is_some() && !is_current {
+            let server = format!("https://{}", settings.endpoint);
+            let pointed = |text: &str| {
+                Ok(servers::pointed_at(text, &server)
+                    .map_or(text.to_owned(), |new| new.to_string()))
+            };
+            config_map::edit(
+                work,
+                &client,
+                ("kube-system", "kube-proxy", "kubeconfig.conf"),
+                pointed,
+            )
             .await?;
-        // The phase creates the rules for joining nodes, and also a token, which is not needed.
-        let made = kubeadm
-            .phase_with(&["bootstrap-token", "--skip-token-print"], &flags)
-            .await;
-        token::withdraw(&client, token.id(), ANSWER_WITHIN)
-            .await
-            .map_err(ActionError::kube("deleting the bootstrap token"))?;
-        made?;
+        }
+        work.progress.say("uploading kubeadm's configuration");
+        let phases = async {
+            kubeadm
+                .phase_with(&["upload-config", "all"], &flags)
+                .await?;
+            // The phase creates the rules for joining nodes, and also a token, which is not needed.
+            let made = kubeadm
+                .phase_with(&["bootstrap-token", "--skip-token-print"], &flags)
+                .await;
+            token::withdraw(&client, token.id(), ANSWER_WITHIN)
+                .await
+                .map_err(ActionError::kube("deleting the bootstrap token"))?;
+            Ok(made?)
+        };
+        let replaced = (!is_current).then_some("kube-system/configmap/kubeadm-config");
+        Box::pin(objects::keeping(work, &client, replaced, phases)).await?;
         point_joining_nodes(settings, &client, work).await?;
         if gets_kube_proxy(settings, &client).await? {
             work.progress.say("installing kube-proxy");
-            kubeadm.phase_with(&["addon", "kube-proxy"], &flags).await?;
-            if let Some(old) = proxy
-                .as_ref()
-                .and_then(|map| map["data"]["config.conf"].as_str())
-            {
-                // kubeadm has overwritten the owner's changes.
-                let patch = json!({ "data": { "config.conf": old } });
-                client
-                    .patch(PROXY, PatchKind::Merge, &patch, ANSWER_WITHIN)
-                    .await
-                    .map_err(ActionError::kube("keeping kube-proxy's configuration"))?;
-            }
+            objects::add_on(
+                &client,
+                &kubeadm,
+                ("kube-proxy", PROXY_PODS),
+                kubeconfig.path(),
+            )
+            .await?;
             network_pods::renew_tokens(work, &client, Owner::KubeProxy, PROXY_PODS).await?;
         }
         note(&client, "kubernetes", &settings.kubernetes).await
@@ -148,17 +170,6 @@ async fn once_allowed<T, F: Future<Output = Result<T, KubeError>>>(
         }
     })
     .await
-}
-
-/// The mode of kube-proxy in an existing cluster, from its ConfigMap. kubeadm would overwrite it with the mode of new clusters. `None`: the mode of
-/// new clusters, which is also kube-proxy's default.
-fn proxy_mode(map: &Value) -> Option<&'static str> {
-    let text = map["data"]["config.conf"].as_str()?;
-    let config: Value = serde_saphyr::from_str(text).ok()?;
-    let mode = config["mode"].as_str()?;
-    ["nftables", "ipvs"]
-        .into_iter()
-        .find(|known| *known == mode)
 }
 
 /// Makes admin.conf an administrator. Only a member of the built-in group of super-users can do that for the first time.
@@ -287,21 +298,5 @@ mod tests {
         let late = answers(usize::MAX, 403, Reason::Forbidden).await;
         let late = late.unwrap_err().to_string();
         assert!(late.contains("to accept admin.conf"), "{late}");
-    }
-
-    #[test]
-    fn an_existing_kube_proxy_keeps_its_mode() {
-        let map = |text: &str| json!({ "data": { "config.conf": text } });
-        let kind = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n";
-        for (mode, expected) in [
-            ("mode: nftables", Some("nftables")),
-            ("mode: \"ipvs\"", Some("ipvs")),
-            ("mode: iptables", None),
-            ("mode: \"\"", None),
-            ("", None),
-        ] {
-            assert_eq!(proxy_mode(&map(&format!("{kind}{mode}\n"))), expected);
-        }
-        assert_eq!(proxy_mode(&json!({})), None);
     }
 }

@@ -4,7 +4,9 @@ use quorate_kube::PatchKind;
 use quorate_plan::{Permit, observation::Owner, state};
 use serde_json::{Value, json};
 
-use super::{ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, network_pods, own_api};
+use super::{
+    ANSWER_WITHIN, Act, Work, cluster_config::local_kubeconfig, network_pods, objects, own_api,
+};
 use crate::{
     error::ActionError,
     facts,
@@ -20,23 +22,30 @@ impl Act for state::ClusterDns {
         let node = &self.node;
         let kubeconfig = local_kubeconfig(work, node).await?;
         let extra = Extra::default();
-        Kubeadm::new(
+        let kubeadm = Kubeadm::new(
             work.paths,
             work.tools,
             settings,
             node,
             &extra,
             work.patience,
-        )?
-        .phase_with(
-            &["addon", "coredns"],
-            &[("--kubeconfig", kubeconfig.path())],
+        )?;
+        let client = own_api(work)?;
+        let is_new = objects::add_on(
+            &client,
+            &kubeadm,
+            ("coredns", facts::DNS),
+            kubeconfig.path(),
         )
         .await?;
-        if work.claim.intent.spec.control_plane.len() > 1 {
+        let stored = client.get(facts::DNS, ANSWER_WITHIN).await;
+        let stored = stored.map_err(ActionError::kube("reading cluster DNS"))?;
+        // An interrupted action may have created it. Its owner's changes raise the generation.
+        let is_unchanged = is_new || stored["metadata"]["generation"] == 1;
+        if work.claim.intent.spec.control_plane.len() > 1 && is_unchanged {
             spread(work).await?;
         }
-        network_pods::renew_tokens(work, &own_api(work)?, Owner::CoreDns, facts::DNS).await
+        network_pods::renew_tokens(work, &client, Owner::CoreDns, facts::DNS).await
     }
 }
 

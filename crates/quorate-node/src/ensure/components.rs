@@ -22,12 +22,13 @@ use crate::{
     facts::{Installed, InstalledFile},
     programs::bundle::{BundleFile, Manifest, Role},
     runtime::{
+        cgroup_driver,
         containerd::{
             CONTAINERD_CONFIG, CONTAINERD_DROP_IN, containerd_config, containerd_unit,
             set_up_containerd,
         },
         edited::{self, HEAD},
-        open_files,
+        open_files, own_files,
     },
     system::{
         archive_dir::ArchiveDir,
@@ -56,6 +57,7 @@ impl Act for state::Components {
         let before = Installed::read(work.paths)?;
         same_source(before.as_ref(), packages)?;
         edited::record_unchanged(work.paths)?;
+        let drivers_differed = cgroup_driver::differs(work.paths)?;
         let archive = ArchiveDir::new(work.paths);
         for path in self.replaces.keys() {
             if let Some(before) = &before
@@ -89,6 +91,14 @@ impl Act for state::Components {
         }
         // kubeadm starts the kubelet after it has written its configuration.
         systemctl(&["enable", "kubelet.service"]).await?;
+        // It may have asked the edited containerd for its driver, or fail because of its own files.
+        if self
+            .replaces
+            .keys()
+            .any(|path| drivers_differed || path.contains("kubelet"))
+        {
+            systemctl(&["try-restart", "kubelet.service"]).await?;
+        }
         if !installed.rpms.is_empty() {
             sync::file_system(work.paths, "/usr").await?;
         }
@@ -124,12 +134,12 @@ async fn with_a_bundle(
 /// Keeps the kubelet from lowering its own OOM score on a host where it could, but should not. Its configuration has a setting for that, but all
 /// workers share the configuration.
 pub(super) fn restrict_kubelet(paths: &Paths) -> Result<(), FileError> {
-    let (host, path) = (Confinement::read(paths)?, paths.at(KUBELET_OOM_DROP_IN));
+    let host = Confinement::read(paths)?;
     if !host.may_lower_oom_scores || host.lowers_oom_scores() {
-        return durable::remove(&path);
+        return own_files::remove(paths, KUBELET_OOM_DROP_IN);
     }
-    let text = "# Written by Quorate; changes are overwritten.\n[Service]\nCapabilityBoundingSet=~CAP_SYS_RESOURCE\n";
-    durable::write_if_different(&path, text.as_bytes(), 0o644).map(drop)
+    let text = format!("{HEAD}[Service]\nCapabilityBoundingSet=~CAP_SYS_RESOURCE\n");
+    own_files::write(paths, KUBELET_OOM_DROP_IN, &text, 0o644).map(drop)
 }
 
 /// Checks that a host keeps the source of its components. Otherwise it would have two kubelets, of which one runs.
@@ -236,10 +246,8 @@ fn place_files(
     ] {
         for file in manifest.of(role).filter(|file| wanted(file.name())) {
             let at = Path::new(place).join(file.name());
-            // An interrupted action may have put this bundle's file there.
             if let Some(before) = &before
                 && edited::is_edited(paths, before, &at)?
-                && fs::read(paths.at(&at)).ok() != fs::read(file.under(&folder)).ok()
             {
                 files.extend(before.files.get(&at).map(|then| (at, then.clone())));
                 continue;
@@ -415,8 +423,11 @@ mod tests {
         durable::write_json(&machine.paths.state("components.json"), &first).unwrap();
         assert_eq!(install(&machine.paths, &id, &settings).unwrap(), first);
 
-        // A manual change is reverted. A bundle that was damaged meanwhile is detected.
-        machine.write("/usr/local/bin/kubeadm", "changed");
+        // A program of the owner stays, and a lost one comes back.
+        machine.write("/usr/local/bin/kubeadm", "patched");
+        assert_eq!(install(&machine.paths, &id, &settings).unwrap(), first);
+        assert_eq!(machine.read("/usr/local/bin/kubeadm"), "patched");
+        machine.write("/usr/local/bin/kubeadm", "");
         let again = install(&machine.paths, &id, &settings).unwrap();
         assert_ne!(again, first);
         assert!(
@@ -426,11 +437,11 @@ mod tests {
         assert!(restart_needed(None, &again));
         assert_eq!(machine.read("/usr/local/bin/kubeadm"), "k");
         machine.write(&format!("/var/lib/quorate/bundles/{id}/bin/kubeadm"), "K");
-        machine.write("/usr/local/bin/kubeadm", "changed");
+        machine.write("/usr/local/bin/kubeadm", "");
         assert!(install(&machine.paths, &id, &settings).is_err());
         assert_eq!(
             machine.read("/usr/local/bin/kubeadm"),
-            "changed",
+            "",
             "not replaced by a damaged one"
         );
     }

@@ -11,6 +11,7 @@ use crate::{
     error::ActionError,
     facts::{self, broken_files::GUARD},
     kubernetes::clients::{self, flag_of},
+    runtime::own_files,
     system::{command::Command, durable},
 };
 
@@ -50,7 +51,7 @@ pub(super) async fn install(work: &Work<'_>) -> Result<(), ActionError> {
     let manifests = work.seen.host(work.node)?.manifests.get()?;
     let data = flag_of(manifests, "etcd", "data-dir").unwrap_or(facts::ETCD_DATA);
     let text = drop_in(data);
-    durable::write_if_different(&work.paths.at(GUARD), text.as_bytes(), 0o644)?;
+    own_files::write(work.paths, GUARD, &text, 0o644)?;
     let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");
     work.tools.run(reload).await?;
     Ok(())
@@ -58,9 +59,8 @@ pub(super) async fn install(work: &Work<'_>) -> Result<(), ActionError> {
 
 /// Removes the guard, because this host is not to be an etcd member. The kubelet then starts without data.
 pub(super) async fn lift(work: &Work<'_>) -> Result<(), ActionError> {
-    let path = work.paths.at(GUARD);
-    if path.exists() {
-        durable::remove(&path)?;
+    if work.paths.at(GUARD).exists() {
+        own_files::remove(work.paths, GUARD)?;
         let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");
         work.tools.run(reload).await?;
     }
@@ -73,7 +73,7 @@ fn drop_in(data: &str) -> String {
     // systemd also expands variables in commands.
     let argument = quoted.replace('$', "$$");
     format!(
-        "# Written by Quorate; changes are overwritten.\n\
+        "# Written by Quorate, which stops updating this file if you edit it.\n\
          # This host is a member of etcd. With its data gone it must not start: it would found a new cluster or vote on what it forgot.\n\
          [Unit]\nRequiresMountsFor={quoted}\n\n\
          [Service]\n\

@@ -12,6 +12,7 @@ use crate::{
     error::ActionError,
     facts::{binary_of_unit, usable},
     programs::bundle::{digest_of, is_id},
+    runtime::own_files,
     system::{
         command::{Command, Tools},
         confinement::Confinement,
@@ -33,7 +34,7 @@ impl Act for state::LoadBalancer {
         let runs = crate::programs::binary::install(work.paths, binary)?;
         let text = unit(work.tools, &program, binary, &runs).await?;
         let text = for_host(&text, Confinement::read(work.paths)?);
-        let renewed = durable::write_if_different(&work.paths.unit(UNIT), text.as_bytes(), 0o644)?;
+        let renewed = own_files::write(work.paths, own_files::unit(UNIT), &text, 0o644)?;
         let systemctl = |args: &[&str]| {
             work.tools
                 .run(Command::new("systemctl", TOOL_WITHIN).args(args))

@@ -1,6 +1,6 @@
 //! Ensures that the pod network is applied, and that its pods are ready on every node.
 
-use quorate_kube::{Applied, Client, FieldManager};
+use quorate_kube::{Applied, Client, Existing, FieldManager};
 use quorate_plan::{
     Permit,
     observation::{EndpointName, Owner},
@@ -62,7 +62,14 @@ impl Act for state::Network {
             name: "quorate",
             force: true,
         };
-        let applied = client.apply(&manifest, manager, ANSWER_WITHIN).await?;
+        // A manifest of the owner says what they want now.
+        let existing = match network {
+            PodNetwork::Flannel { .. } => Existing::KeepChanges,
+            PodNetwork::Manifest { .. } => Existing::Apply,
+        };
+        let applied = client
+            .apply_with(&manifest, manager, existing, ANSWER_WITHIN)
+            .await?;
         work.progress
             .say(format!("applied {} objects", applied.len()));
         if let PodNetwork::Flannel { .. } = network {

@@ -1,6 +1,6 @@
 //! Ensures that the host has the cluster's ownership marker, kernel settings and managed lines in `/etc/hosts`.
 
-use std::{collections::BTreeMap, fmt::Write as _, fs};
+use std::{collections::BTreeMap, fs};
 
 use quorate_plan::{Permit, observation::HostMark, refusal::Refusal, state};
 
@@ -62,7 +62,10 @@ async fn modules(work: &Work<'_>, sysctls: &BTreeMap<String, String>) -> Result<
                 "cannot load the kernel module br_netfilter, which kube-proxy's rules need", err.to_string(),
                 "install the running kernel's modules (RHEL 10: `dnf install kernel-modules-extra-$(uname -r)`), and look for a rule against it in /etc/modprobe.d"))?;
     }
-    durable::write_if_different(&work.paths.at(MODULES_FILE), b"br_netfilter\n", 0o644)?;
+    let file = work.paths.at(MODULES_FILE);
+    let text = durable::read_text(&file)?.unwrap_or_default();
+    let text = with_line(&text, BRIDGE_MODULE, |line| line == BRIDGE_MODULE);
+    durable::write_if_different(&file, text.as_bytes(), 0o644)?;
     Ok(())
 }
 
@@ -85,15 +88,32 @@ fn settings(paths: &Paths, wanted: &BTreeMap<String, String>) -> Result<(), Acti
         }
     }
     let file = paths.at(SYSCTL_FILE);
-    let mut kept = parse_sysctls(&durable::read_text(&file)?.unwrap_or_default());
-    kept.extend(wanted.iter().map(|(n, v)| (n.clone(), v.clone())));
-    let mut text =
-        String::from("# Quorate sets these; see its documentation on changes to hosts.\n");
-    for (name, value) in &kept {
-        writeln!(text, "{name} = {value}").expect("a String takes everything");
+    let head = "# Quorate sets these; see its documentation on changes to hosts.\n";
+    let text = durable::read_text(&file)?.filter(|text| !text.is_empty());
+    let mut text = text.unwrap_or_else(|| head.to_owned());
+    for (name, value) in wanted {
+        if !parse_sysctls(&text)
+            .get(name)
+            .is_some_and(|kept| at_least(kept, value))
+        {
+            let names_it = |line: &str| parse_sysctls(line).contains_key(name);
+            text = with_line(&text, &format!("{name} = {value}"), names_it);
+        }
     }
     durable::write_if_different(&file, text.as_bytes(), 0o644)?;
     Ok(())
+}
+
+/// The text with this line in place of those that it `replaces`, or else at its end. The owner's other lines stay.
+fn with_line(text: &str, new: &str, replaces: impl Fn(&str) -> bool) -> String {
+    let lines = text
+        .lines()
+        .map(|line| if replaces(line.trim()) { new } else { line });
+    let mut lines = Vec::from_iter(lines);
+    if !lines.contains(&new) {
+        lines.push(new);
+    }
+    lines.join("\n") + "\n"
 }
 
 /// A limit that is already higher stays unchanged.
@@ -139,7 +159,10 @@ mod tests {
         ] {
             machine.write(&format!("/proc/sys/{name}"), value);
         }
-        machine.write(SYSCTL_FILE, "kernel.panic = 10\n");
+        machine.write(
+            SYSCTL_FILE,
+            "# ours\nkernel.panic = 10\nnet.ipv4.ip_forward=0\n",
+        );
         let wanted: BTreeMap<String, String> = [
             ("net.ipv4.ip_forward".to_owned(), "1".to_owned()),
             (
@@ -156,7 +179,7 @@ mod tests {
         );
         let kept = machine.read(SYSCTL_FILE);
         for line in [
-            "kernel.panic = 10",
+            "# ours\nkernel.panic = 10",
             "net.ipv4.ip_forward = 1",
             "fs.inotify.max_user_instances = 8192",
         ] {

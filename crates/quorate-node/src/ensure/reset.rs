@@ -91,8 +91,7 @@ impl Act for state::Reset {
         guarded::lift(work).await?;
         restore::forget(work).await?;
         super::upgrade::forget(work.paths)?;
-        durable::remove(&work.paths.state(facts::maintenance::RESTARTING))?;
-        durable::remove(&work.paths.state(facts::maintenance::PREVIOUS))?;
+        super::previous::discard(work.paths)?;
         backups_scheduled::remove(work).await?;
         durable::remove(&work.paths.run(facts::DRY_RUN))?;
         // The data is archived, so the kubelet may start without it.

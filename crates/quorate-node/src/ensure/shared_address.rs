@@ -17,10 +17,11 @@ use crate::{
     network::{
         interfaces::interface_of,
         shared_address::{
-            BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG, files,
-            watchdog,
+            BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG,
+            earlier_originals, files, watchdog,
         },
     },
+    runtime::own_files,
     system::{
         command::{Command, installed},
         durable::{self, FileError},
@@ -120,12 +121,14 @@ pub(crate) async fn set(
 /// Writes the generated files and reloads the units. The record is written last: if the action is interrupted before, it runs again.
 async fn place(work: &Work<'_>, before: Option<&Note>, note: &Note) -> Result<(), ActionError> {
     let mut renewed = before != Some(note);
+    adopt_edited(work.paths)?;
     for (path, text, mode) in files(work.paths, note) {
-        renewed |= durable::write_if_different(&path, text.as_bytes(), mode)?;
+        renewed |= own_files::write(work.paths, path, &text, mode)?;
     }
-    durable::write_if_different(
-        &work.paths.unit(WATCHDOG),
-        watchdog(work.paths).as_bytes(),
+    own_files::write(
+        work.paths,
+        own_files::unit(WATCHDOG),
+        &watchdog(work.paths),
         0o644,
     )?;
     open_folder(work.paths)?;
@@ -146,6 +149,22 @@ async fn place(work: &Work<'_>, before: Option<&Note>, note: &Note) -> Result<()
     systemctl(&[verb, UNIT]).await?;
     systemctl(&["start", WATCHDOG]).await?;
     Ok(durable::write_json(&work.paths.state(NOTE), note)?)
+}
+
+/// Records the texts that an earlier release gave to files that were edited since. They can no longer be derived after the settings have changed.
+pub(super) fn adopt_edited(paths: &Paths) -> Result<(), FileError> {
+    let originals = earlier_originals(paths)?;
+    originals
+        .into_iter()
+        .try_for_each(|(path, text)| own_files::adopt(paths, &path, &text))
+}
+
+/// Makes the units read their files again.
+pub(super) async fn reload(work: &Work<'_>) -> Result<(), ActionError> {
+    match durable::read_derived_json(&work.paths.state(NOTE))? {
+        Some(note) => place(work, None, &note).await,
+        None => Ok(()),
+    }
 }
 
 /// Opens the folder for the check, which runs as the user `nobody`. Files with secrets in it have their own modes.
@@ -176,6 +195,7 @@ pub(crate) async fn forget(work: &Work<'_>, peer: &NodeName) -> Result<(), Actio
 /// If a program fails.
 pub(crate) async fn leave(work: &Work<'_>) -> Result<(), ActionError> {
     let paths = work.paths;
+    adopt_edited(paths)?;
     // Stop them in the order in which connections pass through them. When keepalived stops it notifies the others, and another one takes the address
     // immediately.
     for (unit, within) in [
@@ -187,13 +207,13 @@ pub(crate) async fn leave(work: &Work<'_>) -> Result<(), ActionError> {
         if paths.unit(unit).exists() {
             let stop = Command::new("systemctl", within).args(["disable", "--now", unit]);
             work.tools.run(stop).await?;
-            durable::remove(&paths.unit(unit))?;
+            own_files::remove(paths, own_files::unit(unit))?;
         }
     }
     let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");
     work.tools.run(reload).await?;
     for file in [CONFIG, CHECK, BALANCER_CA] {
-        durable::remove(&paths.at(file))?;
+        own_files::remove(paths, file)?;
     }
     durable::remove(&paths.balancer())?;
     durable::remove(&paths.state(RULES))?;

@@ -3,9 +3,8 @@
 mod edit;
 mod etcd;
 mod kubelet;
-mod pods;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use quorate_plan::{
     Permit,
@@ -14,15 +13,17 @@ use quorate_plan::{
     kubeadm::Peer,
     state,
 };
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
-    Act, Work, config_map, own_api, required, serving_certificate, upgrade::configuration,
+    Act, Work, config_map, own_api,
+    previous::{self, Previous, file_of},
+    required, serving_certificate, static_pods,
+    upgrade::configuration,
 };
 use crate::{
     error::ActionError,
-    facts::{self, CONTAINERD, maintenance::PREVIOUS},
+    facts::{self, CONTAINERD, maintenance::Cause},
     kubernetes::{kubeadm::Kubeadm, manifest, settings, yaml},
     system::{
         durable::{self, FileError},
@@ -30,18 +31,8 @@ use crate::{
     },
 };
 
-/// Time for a restarted component to become healthy.
-const HEALTHY_WITHIN: Duration = Duration::from_secs(180);
-
 /// By component: its manifest, or the file with the kubelet's arguments.
 type Texts = BTreeMap<String, String>;
-
-/// What a change replaces. It stays on the host until the new or these settings are healthy.
-#[derive(Serialize, Deserialize)]
-struct Previous {
-    texts: Texts,
-    applied: Settings,
-}
 
 impl Act for state::Tuned {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
@@ -74,19 +65,15 @@ async fn change(
     texts: Texts,
     finish: impl Future<Output = Result<(), ActionError>>,
 ) -> Result<(), ActionError> {
-    let mut previous = Previous {
-        texts: Texts::new(),
-        applied: settings::applied(work.paths)?,
-    };
+    let mut old = Texts::new();
     for name in texts.keys() {
-        previous.texts.insert(name.clone(), read(work, name)?);
+        old.insert(name.clone(), read(work, name)?);
     }
-    let file = work.paths.state(PREVIOUS);
-    let json = serde_json::to_vec(&previous).expect("plain data has a JSON form");
-    // Manifests may contain secrets.
-    durable::write(&file, &json, 0o600)?;
+    let files = Vec::from_iter(texts.keys().map(|name| file_of(work.paths, name)));
+    let cause = Cause::Settings(settings::applied(work.paths)?);
+    let previous = Previous::keep(work.paths, cause, &files)?;
     let changed = async {
-        if texts != previous.texts || !texts.contains_key(KUBELET) {
+        if texts != old || !texts.contains_key(KUBELET) {
             switch(work, &texts).await?;
         }
         finish.await
@@ -95,7 +82,7 @@ async fn change(
         let names = texts.keys().map(String::as_str);
         let names: Vec<&str> = names.filter(|name| new.0.contains_key(*name)).collect();
         settings::record(work.paths, new, &names)?;
-        return Ok(durable::remove(&file)?);
+        return previous::discard(work.paths);
     };
     work.progress
         .say("the new settings are not healthy: rolling back");
@@ -117,31 +104,38 @@ async fn change(
 
 /// The settings of an interrupted run may never become healthy.
 async fn roll_back_interrupted(work: &Work<'_>) -> Result<(), ActionError> {
-    if let Some(previous) = durable::read_json(&work.paths.state(PREVIOUS))? {
+    if let Some(previous) = Previous::interrupted(work.paths)? {
         roll_back(work, &previous).await?;
     }
     Ok(())
 }
 
-async fn roll_back(work: &Work<'_>, previous: &Previous) -> Result<(), ActionError> {
-    switch(work, &previous.texts).await?;
-    let names: Vec<&str> = previous.texts.keys().map(String::as_str).collect();
-    settings::record(work.paths, &previous.applied, &names)?;
-    Ok(durable::remove(&work.paths.state(PREVIOUS))?)
+async fn roll_back(work: &Work<'_>, previous: &Previous<'_>) -> Result<(), ActionError> {
+    let applied = match &previous.cause {
+        Cause::Settings(applied) => applied,
+        // The planner changes no settings before an upgrade is healthy, so this record is left over.
+        Cause::Upgrade(_) => return Ok(()),
+    };
+    let mut texts = Texts::new();
+    for name in FILES.into_iter().chain([KUBELET]) {
+        let text = previous.text(&file_of(work.paths, name))?;
+        texts.extend(text.map(|text| (name.to_owned(), text)));
+    }
+    switch(work, &texts).await?;
+    let names: Vec<&str> = texts.keys().map(String::as_str).collect();
+    settings::record(work.paths, applied, &names)?;
+    previous::discard(work.paths)
 }
 
 async fn switch(work: &Work<'_>, texts: &Texts) -> Result<(), ActionError> {
     match texts.get(KUBELET) {
         Some(text) => Box::pin(kubelet::switch(work, text)).await,
-        None => Box::pin(pods::switch(work, texts)).await,
+        None => Box::pin(static_pods::switch(work, texts)).await,
     }
 }
 
 fn read(work: &Work<'_>, component: &str) -> Result<String, FileError> {
-    let file = match component {
-        KUBELET => work.paths.at(kubelet::FLAGS),
-        pod => work.paths.manifest(pod),
-    };
+    let file = file_of(work.paths, component);
     durable::read_text(&file)?.ok_or_else(|| FileError::senseless(&file, "it is missing"))
 }
 
@@ -247,14 +241,4 @@ async fn add_names(state: &state::Tuned, work: &Work<'_>) -> Result<(), ActionEr
     serving_certificate::put(work.paths, &staging)?;
     crate::system::removal::remove_folder(&staging)?;
     serving_certificate::served(work, &state.node).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_record_of_an_earlier_release_is_read() {
-        crate::released_tests::is_read_as::<Previous>(PREVIOUS);
-    }
 }

@@ -69,7 +69,7 @@ async fn join(
     token: &JoinToken,
 ) -> Result<(), ActionError> {
     crate::kubernetes::kubeadm::link_certificates(work.paths, settings)?;
-    let patches = kubelet_patches(work.paths)?;
+    let patches = kubelet_patches(work.paths, settings)?;
     let mut text = settings.join_configuration(node, &token.token, &token.ca_hash);
     text += &format!("patches:\n  directory: \"{}\"\n", patches.path().display());
     let text = Zeroizing::new(crate::kubernetes::kubeadm::for_version(
@@ -88,13 +88,12 @@ async fn join(
     Ok(())
 }
 
-/// A folder of kubeadm's patches that gives the kubelet the cgroup driver of this host. The configuration in the cluster has that of its first node.
-fn kubelet_patches(paths: &Paths) -> Result<Private, ActionError> {
+/// A folder of kubeadm's patches that adapts the kubelet to this host. The configuration in the cluster is for its first node.
+fn kubelet_patches(paths: &Paths, settings: &ClusterSettings) -> Result<Private, ActionError> {
     let folder = Private::folder(paths, "patches")?;
-    if let Some(cgroup) = crate::runtime::cgroup_driver::of(paths)? {
-        let file = folder.path().join("kubeletconfiguration+merge.yaml");
-        durable::write(&file, cgroup.kubelet_settings().as_bytes(), 0o600)?;
-    }
+    let own = crate::kubernetes::kubeadm::own_kind(paths, settings.kind)?;
+    let file = folder.path().join("kubeletconfiguration+merge.yaml");
+    durable::write(&file, settings.kubelet_patch(own).as_bytes(), 0o600)?;
     Ok(folder)
 }
 

@@ -7,14 +7,11 @@ use std::{
 };
 
 use base64::Engine as _;
-use quorate_kube::{Client, KubeError, Listing};
+use quorate_kube::{Client, KubeError};
 use quorate_plan::{
-    Missing, NodeName, Seen,
+    Missing, Seen,
     control_plane::adopted::Adopted,
-    observation::{
-        ApiView, ConversionLook, KubeadmConfig, Manifest, Node, Readyz, Stored, Workload,
-    },
-    primitives::name::NameError,
+    observation::{ApiView, ConversionLook, KubeadmConfig, Manifest, Readyz, Stored, Workload},
     state::ADOPTED,
 };
 use serde::Deserialize;
@@ -23,8 +20,8 @@ use tokio::time::timeout;
 
 use super::{
     PATIENCE, cluster_dns, conntrack, conversion_api, lists_within, network_pods, no_answer,
-    node_images,
-    objects::{self, NodesError, config_map, list},
+    node_images, nodes,
+    objects::{self, config_map, list},
     overload, patience,
     readyz::readyz_of,
     seen, webhooks,
@@ -34,7 +31,6 @@ use crate::{
     facts::server_of,
     kubernetes::clients::{self, present},
     system::{paths::Paths, shown},
-    utc,
 };
 
 /// Time limit for all requests to the API in one observation. Each request also has its own limit. This limit matters if several requests in a row
@@ -146,6 +142,7 @@ async fn view(
         served_not_after: served.map(|(_, served)| served.validity().not_after.timestamp()),
         version: shown::line(version.strip_prefix('v').unwrap_or(version)),
         forbids_admin: false,
+        calico_guesses_addresses: false,
         unreachable_webhooks: waits(&readyz),
         absent_objects: waits(&readyz),
         proxy_sets_conntrack_limit: waits(&readyz),
@@ -194,6 +191,7 @@ async fn view(
     };
     let (
         nodes,
+        calico_guesses_addresses,
         endpoints,
         kubeadm,
         cluster_info,
@@ -206,7 +204,8 @@ async fn view(
         sets_limit,
         conversion,
     ) = tokio::join!(
-        Box::pin(nodes_with_leases(&client)),
+        Box::pin(nodes::nodes_with_leases(&client)),
+        Box::pin(nodes::calico_guesses_addresses(&client)),
         Box::pin(endpoints(&client)),
         Box::pin(kubeadm_config(&client)),
         Box::pin(cluster_info(&client)),
@@ -234,6 +233,7 @@ async fn view(
     });
     Ok(ApiView {
         forbids_admin,
+        calico_guesses_addresses,
         unreachable_webhooks: seen("admission webhooks", webhooks),
         absent_objects: seen("the objects of kubeadm and the add-ons", absent),
         proxy_sets_conntrack_limit: seen("kube-proxy's configuration", sets_limit),
@@ -279,85 +279,6 @@ fn waits<T>(readyz: &Readyz) -> Seen<T> {
         "the API",
         format!("/readyz answers {}", readyz.status),
     ))
-}
-
-/// All Node objects.
-///
-/// # Errors
-/// [`NodesError`].
-pub(crate) async fn nodes(client: &Client) -> Result<BTreeMap<NodeName, Node>, NodesError> {
-    let mut nodes = Ok(BTreeMap::new());
-    let listing = Listing::of("/api/v1/nodes", lists_within());
-    let take_in = |object| {
-        let node = node(&object);
-        if let Ok(known) = &mut nodes {
-            match node {
-                Ok((name, node)) => drop(known.insert(name, node)),
-                Err(error) => nodes = Err(error),
-            }
-        }
-    };
-    client.each(listing, take_in).await?;
-    Ok(nodes?)
-}
-
-/// All Node objects, with the time since each kubelet renewed its lease.
-async fn nodes_with_leases(client: &Client) -> Result<BTreeMap<NodeName, Node>, NodesError> {
-    let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-    let (nodes, leases) = tokio::join!(nodes(client), client.list(path, lists_within()));
-    let (mut nodes, leases) = (nodes?, leases?);
-    let now = utc::now_ms();
-    for lease in &leases.items {
-        let name = lease["metadata"]["name"].as_str();
-        let name = name.and_then(|name| name.parse::<NodeName>().ok());
-        if let Some(node) = name.and_then(|name| nodes.get_mut(&name)) {
-            node.heartbeat = heartbeat(lease, now);
-        }
-    }
-    Ok(nodes)
-}
-
-/// The time from the renewal of a lease until `now_ms`. Zero if the renewal is in the future, because the other clock is ahead.
-fn heartbeat(lease: &Value, now_ms: u64) -> Option<Duration> {
-    let renewed = utc::parse_ms(lease["spec"]["renewTime"].as_str()?)?;
-    Some(Duration::from_millis(now_ms.saturating_sub(renewed)))
-}
-
-fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
-    let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    let name = name.parse()?;
-    let status = &object["status"];
-    let ready = list(&status["conditions"]).find(|condition| condition["type"] == "Ready");
-    let message = ready.map_or("it has no Ready condition", |c| {
-        c["message"].as_str().unwrap_or_default()
-    });
-    let kubelet = status["nodeInfo"]["kubeletVersion"]
-        .as_str()
-        .unwrap_or_default();
-    let node = Node {
-        uid: shown::line(object["metadata"]["uid"].as_str().unwrap_or_default()),
-        ready: ready.is_some_and(|condition| condition["status"] == "True"),
-        reason: shown::line(message),
-        pressures: list(&status["conditions"])
-            .filter(|condition| condition["status"] == "True")
-            .filter_map(|condition| condition["type"].as_str())
-            .filter(|kind| kind.ends_with("Pressure"))
-            .map(shown::line)
-            .collect(),
-        control_plane: object["metadata"]["labels"]
-            .get("node-role.kubernetes.io/control-plane")
-            .is_some(),
-        tainted: list(&object["spec"]["taints"])
-            .any(|taint| taint["key"] == "node-role.kubernetes.io/control-plane"),
-        kubelet: shown::line(kubelet.strip_prefix('v').unwrap_or(kubelet)),
-        addresses: list(&status["addresses"])
-            .filter(|address| address["type"] == "InternalIP")
-            .filter_map(|address| address["address"].as_str()?.parse().ok())
-            .collect(),
-        heartbeat: None,
-        other_flannel_address: super::objects::other_flannel_address(object),
-    };
-    Ok((name, node))
 }
 
 /// Addresses of the endpoints of the `kubernetes` Service.
@@ -513,7 +434,6 @@ async fn uploaded_certs(client: &Client) -> Result<bool, KubeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn pods_of_cluster_dns_count_more_than_an_outdated_status() {
@@ -529,61 +449,6 @@ mod tests {
         assert_eq!(found(Some(1)), 1);
         assert_eq!(found(Some(3)), 2);
         assert_eq!(found(None), 2);
-    }
-
-    #[test]
-    fn a_node() {
-        let object = json!({
-            "metadata": { "name": "cp-1", "labels": { "node-role.kubernetes.io/control-plane": "" } },
-            "spec": { "taints": [{ "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" }] },
-            "status": {
-                "conditions": [
-                    { "type": "DiskPressure", "status": "True" },
-                    { "type": "PIDPressure", "status": "False" },
-                    { "type": "Ready", "status": "False", "message": "no\u{1b} network" },
-                ],
-                "addresses": [{ "type": "InternalIP", "address": "10.0.0.1" }, { "type": "Hostname", "address": "cp-1" }],
-                "nodeInfo": { "kubeletVersion": "v1.35.4" },
-            },
-        });
-        let (name, node) = super::node(&object).unwrap();
-        assert_eq!(name.as_str(), "cp-1");
-        assert!(!node.ready && node.control_plane && node.tainted);
-        assert_eq!(node.reason, "no\\u{1b} network");
-        assert_eq!(node.pressures, ["DiskPressure".to_owned()].into());
-        assert_eq!(node.kubelet, "1.35.4");
-        assert_eq!(node.addresses, ["10.0.0.1".parse().unwrap()].into());
-    }
-
-    #[test]
-    fn no_node_is_passed_over() {
-        let called = |name: &str| super::node(&json!({ "metadata": { "name": name } }));
-        let full = "ip-10-0-1-21.eu-central-1.compute.internal";
-        assert_eq!(called(full).unwrap().0.as_str(), full);
-        // Kubernetes allows longer labels in a name than DNS does.
-        let long = "a".repeat(64);
-        let missing = seen("nodes", called(&long).map_err(NodesError::from));
-        let missing = missing.get().unwrap_err().to_string();
-        assert!(
-            missing.contains("a name that is not a valid host name"),
-            "{missing}"
-        );
-        assert!(missing.contains(&long), "{missing}");
-        assert!(super::node(&json!({})).is_err());
-    }
-
-    #[test]
-    fn a_heartbeat_is_a_leases_age() {
-        let lease = json!({ "spec": { "renewTime": "2024-02-29T23:59:59.250000Z" } });
-        let at = 1_709_251_199_250;
-        assert_eq!(
-            heartbeat(&lease, at + 20_000),
-            Some(Duration::from_secs(20))
-        );
-        assert_eq!(heartbeat(&lease, at - 4_000), Some(Duration::ZERO));
-        for none in [json!({}), json!({ "spec": { "renewTime": "yesterday" } })] {
-            assert_eq!(heartbeat(&none, at), None);
-        }
     }
 
     #[test]

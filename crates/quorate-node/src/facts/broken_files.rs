@@ -39,7 +39,8 @@ pub(crate) const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet
 /// The drop-in of the empty-data guard.
 pub(crate) const GUARD: &str = "/etc/systemd/system/kubelet.service.d/20-quorate-guard.conf";
 
-const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+/// The flags that kubeadm has given to the kubelet.
+pub(crate) const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
 /// The folders of package repositories and their keys, which no boot needs.
 const REPOSITORIES: [&str; 3] = ["/etc/apt", "/etc/pki", "/etc/yum.repos.d"];

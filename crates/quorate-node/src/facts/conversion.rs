@@ -299,6 +299,7 @@ mod tests {
             files: BTreeMap::new(),
             encryption: None,
             added_mounts: Default::default(),
+            container: Default::default(),
             proxies: BTreeMap::new(),
         };
         let of = |folder: &str| {

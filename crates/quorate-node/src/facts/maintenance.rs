@@ -1,6 +1,11 @@
 //! Upgrades, maintenance commands and pending reboots of this host.
 
-use quorate_plan::observation::Maintenance;
+use quorate_plan::{
+    control_plane::settings::Settings,
+    derived::edited::Edited,
+    observation::{Maintenance, UpgradePart},
+};
+use serde::{Deserialize, Serialize};
 
 use crate::system::{
     durable::{self, FileError},
@@ -11,16 +16,40 @@ use crate::system::{
 pub(crate) const UPGRADE: &str = "upgrade.json";
 pub(crate) const RENEWED: &str = "upgrade/certificates-renewed";
 pub(crate) const COMPLETED: &str = "maintenance-completed";
+pub(crate) const RESTARTING: &str = "restarting-pods.json";
+pub(crate) const PREVIOUS: &str = "previous";
+pub(crate) const PREVIOUS_CAUSE: &str = "previous/cause.json";
+pub(crate) const EARLIER_SETTINGS: &str = "previous-settings.json";
 
 /// Among the files of this boot: how to revert the fault of a drill.
 pub(crate) const FAULT: &str = "fault.json";
-pub(crate) const RESTARTING: &str = "restarting-pods.json";
-pub(crate) const PREVIOUS: &str = "previous-settings.json";
+
+/// What a change of files is for.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Cause {
+    /// Other settings than these.
+    Settings(Settings),
+    /// An upgrade of this part.
+    Upgrade(UpgradePart),
+}
+
+fn edited_files(paths: &Paths) -> Result<Edited, FileError> {
+    let mut found = crate::runtime::own_files::all_edited(paths)?;
+    found.extend(crate::network::shared_address::edited_earlier(paths)?);
+    Ok(found)
+}
 
 pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
     Ok(Maintenance {
-        restarts_pods: paths.state(RESTARTING).exists() || paths.state(PREVIOUS).exists(),
+        restarts_pods: match durable::read_json(&paths.state(PREVIOUS_CAUSE))? {
+            Some(Cause::Settings(_)) => true,
+            Some(Cause::Upgrade(_)) => false,
+            None => paths.state(RESTARTING).exists() || paths.state(EARLIER_SETTINGS).exists(),
+        },
         swap_at_boot: super::swap::returns_at_boot(paths)?,
+        lost_at_boot: super::kernel_settings::lost_at_boot(paths)?,
+        edited: edited_files(paths)?,
         has_fault: paths.run(FAULT).exists(),
         upgrade_has_renewed: paths.state(RENEWED).exists(),
         settings: crate::kubernetes::settings::applied(paths)?,

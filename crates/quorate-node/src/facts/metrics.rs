@@ -302,6 +302,7 @@ etcd_disk_wal_fsync_duration_seconds_count 1000
             files: BTreeMap::new(),
             encryption: None,
             added_mounts: Default::default(),
+            container: Default::default(),
             proxies: BTreeMap::new(),
         };
         [("etcd".to_owned(), manifest)].into()

@@ -24,6 +24,7 @@ pub(crate) mod etcd_volume;
 mod flows;
 mod held;
 mod homes;
+mod kernel_settings;
 pub(crate) mod kube_vip;
 pub(crate) mod kubelet;
 pub(crate) mod machine;
@@ -32,6 +33,7 @@ mod manifests;
 mod metrics;
 mod network_pods;
 mod node_images;
+mod nodes;
 mod objects;
 mod outdated;
 pub(crate) mod pki;
@@ -73,7 +75,7 @@ use crate::{
     },
 };
 
-pub(crate) use api::{UPLOADED_CERTS, endpoints, nodes, own_tokens};
+pub(crate) use api::{UPLOADED_CERTS, endpoints, own_tokens};
 pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, DnsPods, dns_constraint, dns_pods, own_dns_constraint};
@@ -94,7 +96,8 @@ pub(crate) use metrics::tests::etcd as etcd_with_metrics;
 pub(crate) use metrics::{address as metrics_address, applied as etcd_applied};
 pub(crate) use network_pods::connects_pods;
 pub(crate) use node_images::tolerates;
-pub(crate) use objects::{list, other_flannel_address};
+pub(crate) use nodes::nodes;
+pub(crate) use objects::{list, other_flannel_address, path as object_path};
 pub(crate) use outdated::look as components;
 pub(crate) use pki::{
     KUBECONFIGS, LEAVES, authority_digest, certificate_digest, hex, issued_by,
@@ -285,6 +288,12 @@ async fn collect(
         &mut machine,
     ))
     .await;
+    if look.compatibility
+        && let Seen::Known { value, .. } = &mut machine
+        && let Some(system) = &mut value.system
+    {
+        system.containerd_losses = Box::pin(crate::runtime::migration::look(paths, &tools)).await;
+    }
     let mut report = HostReport {
         facts: HostFacts {
             machine,

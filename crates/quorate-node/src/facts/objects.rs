@@ -58,7 +58,7 @@ pub(super) async fn absent(paths: &Paths, client: &Client) -> Result<BTreeSet<St
 }
 
 /// The path of one of [`Owner::objects`].
-fn path(object: &str) -> String {
+pub(crate) fn path(object: &str) -> String {
     let mut parts = object.rsplit('/');
     let (name, kind) = (
         parts.next().unwrap_or_default(),

@@ -20,6 +20,7 @@ use crate::{
         cgroup_driver, containerd_api, edited,
         image_records::{Condition, Records},
         installed::{Installed, InstalledFile},
+        own_files,
     },
     system::{
         command::{Command, CommandError, Tools, installed},
@@ -71,7 +72,7 @@ pub(super) fn components(paths: &Paths) -> Result<Option<Components>, FileError>
         .iter()
         .filter(|(path, file)| InstalledFile::of(&paths.at(path)).as_ref() != Some(file))
         .map(|(path, _)| path.display().to_string())
-        .filter(|path| !edited.contains_key(path))
+        .filter(|path| !edited.contains_key(path) && !own_files::is_repository(paths, path))
         .collect();
     // The repository's file excludes the packages from upgrades.
     let held = !differing.iter().any(|it| it.ends_with("kubernetes.repo"));
@@ -84,6 +85,7 @@ pub(super) fn components(paths: &Paths) -> Result<Option<Components>, FileError>
         differing,
         edited,
         configured_for,
+        drivers_differ: cgroup_driver::differs(paths)?,
         configuration: installed.configuration,
         packages: match installed.from_packages {
             true if !rpms.is_empty() => Some(rpms),
@@ -489,7 +491,8 @@ mod tests {
         machine.write("/usr/local/bin/a", "ab");
         std::fs::remove_file(machine.paths.at("/usr/local/bin/b")).unwrap();
         let seen = components(&machine.paths).unwrap().unwrap();
-        assert_eq!(seen.differing.len(), 3, "{:?}", seen.differing);
+        assert_eq!(seen.differing.len(), 2, "{:?}", seen.differing);
+        assert_eq!(Vec::from_iter(seen.edited.keys()), ["/usr/local/bin/a"]);
         assert_eq!(seen.packages, None);
     }
 

@@ -42,6 +42,7 @@ pub(super) fn look(paths: &Paths) -> Result<System, FileError> {
             true => super::connections::stalled_peers(paths)?,
             false => BTreeSet::new(),
         },
+        containerd_losses: None,
         other_runtime,
         allows_cgroup_v1,
         runs_kube_vip: kube_vip.is_some() && super::kube_vip::process(paths).is_some(),

@@ -8,7 +8,8 @@ use quorate_plan::{
         adopted::{CERTIFICATES, api_versions},
         timers::TimerFlags,
     },
-    kubeadm::{ClusterSettings, PROXY_MODE, Peer},
+    kubeadm::{ClusterSettings, Peer},
+    observation::MachineKind,
     primitives::{proxies, version::Version},
 };
 
@@ -96,14 +97,26 @@ pub(crate) struct Extra<'a> {
     pub(crate) certificates: Option<&'a std::path::Path>,
     /// The bootstrap token to create. By default, kubeadm would create one that is valid for a day.
     pub(crate) token: Option<&'a str>,
-    /// kube-proxy's mode, if the cluster already has one.
-    pub(crate) proxy_mode: Option<&'a str>,
     /// The kubelet restarts exited containers after 10 s each time, instead of a delay that doubles up to 5 minutes. This applies to control-plane
     /// nodes: after a boot, controller manager and scheduler exit until their API server serves.
     pub(crate) restarts_soon: bool,
 }
 
 const RESTART_PERIOD: &str = "crashLoopBackOff:\n  maxContainerRestartPeriod: 10s\n";
+
+/// The properties that this host's kubelet is configured for. `first` has those of the cluster's first node.
+pub(crate) fn own_kind(
+    paths: &Paths,
+    first: MachineKind,
+) -> Result<MachineKind, durable::FileError> {
+    let swaps = durable::read_text(&paths.at("/proc/swaps"))?.unwrap_or_default();
+    Ok(MachineKind {
+        cgroup: cgroup_driver::of(paths)?.unwrap_or(first.cgroup),
+        swap: swaps.lines().count() > 1,
+        shared_disk: crate::system::confinement::shares_disk(paths)?,
+        ..first
+    })
+}
 
 impl<'a> Kubeadm<'a> {
     /// kubeadm for one host. `within` is the time limit for each call.
@@ -125,7 +138,7 @@ impl<'a> Kubeadm<'a> {
             ..*extra
         };
         let mut own = settings.clone();
-        own.kind.cgroup = cgroup_driver::of(paths)?.unwrap_or(own.kind.cgroup);
+        own.kind = own_kind(paths, own.kind)?;
         let text = for_version(configuration(&own, node, &extra), &settings.kubernetes);
         Ok(Self {
             paths,
@@ -321,9 +334,6 @@ fn configuration(settings: &ClusterSettings, node: &Peer, extra: &Extra<'_>) -> 
         );
         text = text.replacen(kind, &with, 1);
     }
-    if let Some(mode) = extra.proxy_mode {
-        text = text.replacen(PROXY_MODE, &format!("mode: {mode}"), 1);
-    }
     let minor = settings.kubernetes.split('.').nth(1);
     let minor = minor.and_then(|minor| minor.parse().ok());
     if extra.restarts_soon && minor.is_some_and(|minor: u32| minor >= RESTART_PERIOD_SINCE) {
@@ -403,7 +413,6 @@ pub(crate) mod tests {
         let extra = Extra {
             certificates: Some(std::path::Path::new("/x")),
             token: Some("abcdef.0123456789abcdef"),
-            proxy_mode: Some("nftables"),
             restarts_soon: true,
         };
         let text = configuration(&settings(), &node, &extra);
@@ -413,7 +422,7 @@ pub(crate) mod tests {
         let token = &of("InitConfiguration")["bootstrapTokens"][0];
         assert_eq!(token["token"], "abcdef.0123456789abcdef");
         assert_eq!(token["description"], "quorate");
-        assert_eq!(of("KubeProxyConfiguration")["mode"], "nftables");
+        assert_eq!(of("KubeProxyConfiguration")["mode"], "iptables");
         let restarts = &of("KubeletConfiguration")["crashLoopBackOff"];
         assert_eq!(restarts["maxContainerRestartPeriod"], "10s");
         let older = ClusterSettings {

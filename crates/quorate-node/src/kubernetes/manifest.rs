@@ -54,6 +54,17 @@ pub(crate) fn like_peers(rendered: &str, common: &Common) -> Option<String> {
         let volumes = manifest.pointer_mut("/spec/volumes")?.as_array_mut()?;
         volumes.push(json!({ "name": name, "hostPath": outside }));
     }
+    let container = manifest.pointer_mut("/spec/containers/0")?;
+    for (name, value) in &common.container.resources {
+        let (kind, resource) = name.split_once('.')?;
+        container["resources"][kind][resource] = value.as_str().into();
+    }
+    for (name, value) in &common.container.variables {
+        let mut variables = container["env"].as_array().cloned().unwrap_or_default();
+        variables.retain(|one| one["name"] != name.as_str());
+        variables.push(json!({ "name": name, "value": value }));
+        container["env"] = variables.into();
+    }
     text(rendered, &manifest)
 }
 

@@ -214,7 +214,7 @@ pub(crate) fn unit(paths: &Paths, description: &str, rules: &str, table: &str) -
         (false, command) => format!("/usr/bin/env {command}"),
     };
     format!(
-        "# Written by Quorate; changes are overwritten.\n\
+        "# Written by Quorate.\n\
          [Unit]\n\
          Description={description}\n\
          DefaultDependencies=no\n\

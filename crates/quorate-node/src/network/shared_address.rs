@@ -8,10 +8,12 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
+    path::{Path, PathBuf},
 };
 
 use quorate_plan::{
     NodeName, Seen,
+    derived::edited::Edited,
     observation::{Share, Sharing, Unit},
     spec::ports::BALANCER_ON_CONTROL_PLANE,
 };
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     network::{interfaces, packets},
+    runtime::{edited, own_files},
     system::{
         command::installed,
         durable::{self, FileError},
@@ -65,8 +68,8 @@ pub(crate) fn look(paths: &Paths) -> Result<Sharing, FileError> {
         share: Some(Share {
             intact: intact(paths, &note)?,
             redirects: packets::has_table(TABLE)?,
-            lacks_watchdog: durable::read_text(&paths.unit(WATCHDOG))? != Some(watchdog(paths))
-                || durable::read_text(&paths.at(CHECK))? != Some(check(note.own)),
+            lacks_watchdog: !has(paths, &own_files::unit(WATCHDOG), &watchdog(paths))?
+                || !has(paths, Path::new(CHECK), &check(note.own))?,
             active: false,
             holds: interfaces::addresses().contains(&note.address),
             address: note.address,
@@ -108,13 +111,13 @@ pub(crate) fn with_unit(
 }
 
 /// The files that are generated from the record, with their modes.
-pub(crate) fn files(paths: &Paths, note: &Note) -> [(std::path::PathBuf, String, u32); 5] {
+pub(crate) fn files(paths: &Paths, note: &Note) -> [(PathBuf, String, u32); 5] {
     [
-        (paths.state(RULES), rules(note), 0o600),
-        (paths.unit(RULES_UNIT), rules_unit(paths), 0o644),
-        (paths.at(CHECK), check(note.own), 0o755),
-        (paths.at(CONFIG), config(note), 0o644),
-        (paths.unit(UNIT), unit(), 0o644),
+        (Paths::host().state(RULES), rules(note), 0o600),
+        (own_files::unit(RULES_UNIT), rules_unit(paths), 0o644),
+        (CHECK.into(), check(note.own), 0o755),
+        (CONFIG.into(), config(note), 0o644),
+        (own_files::unit(UNIT), unit(), 0o644),
     ]
 }
 
@@ -123,21 +126,77 @@ pub(crate) fn needed_files(paths: &Paths) -> Vec<String> {
     let note = durable::read_derived_json::<Note>(&paths.state(NOTE))
         .ok()
         .flatten();
-    let files = note.iter().flat_map(|note| files(&Paths::host(), note));
+    let files = note.iter().flat_map(|note| files(paths, note));
     files.map(|(path, ..)| path.display().to_string()).collect()
+}
+
+fn read(paths: &Paths, path: &Path) -> Result<String, FileError> {
+    let bytes = durable::read(&paths.at(path))?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Whether two texts only differ in comments, which releases do.
+fn is_same(one: &str, other: &str) -> bool {
+    own_files::effective(one).eq(own_files::effective(other))
+}
+
+/// Whether a file has this text, or one of its owner.
+fn has(paths: &Paths, path: &Path, text: &str) -> Result<bool, FileError> {
+    Ok(is_same(&read(paths, path)?, text)
+        || own_files::is_edited(paths, path)?
+        || edited_earlier(paths)?.contains_key(&*path.to_string_lossy()))
+}
+
+/// Whether this is the check of earlier releases, which connects to the loopback address.
+fn is_earlier_check(text: &str) -> bool {
+    is_same(text, &check(Ipv4Addr::LOCALHOST.into()))
 }
 
 fn intact(paths: &Paths, note: &Note) -> Result<bool, FileError> {
     for (path, text, _) in files(paths, note) {
-        let found = durable::read(&path)?.unwrap_or_default();
-        // Earlier releases check the load balancer at the loopback address.
-        let is_earlier =
-            path == paths.at(CHECK) && found == check(Ipv4Addr::LOCALHOST.into()).as_bytes();
-        if found != text.as_bytes() && !is_earlier {
+        if !has(paths, &path, &text)? && !is_earlier_check(&read(paths, &path)?) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// The edited files that an earlier release has written, each with the text that it had.
+pub(crate) fn earlier_originals(paths: &Paths) -> Result<Vec<(PathBuf, String)>, FileError> {
+    // A record that cannot be read is reported with the other facts of the shared address.
+    let Ok(Some(note)) = durable::read_derived_json::<Note>(&paths.state(NOTE)) else {
+        return Ok(Vec::new());
+    };
+    let texts = files(paths, &note).map(|(path, text, _)| (path, text));
+    let mut found = Vec::new();
+    for (path, text) in texts
+        .into_iter()
+        .chain([(own_files::unit(WATCHDOG), watchdog(paths))])
+    {
+        let now = read(paths, &path)?;
+        // Releases load the rules in different ways, so only the names of a unit's settings are known.
+        let name = |line: &str| line.split('=').next().map(str::to_owned);
+        let is_earlier = match path.extension().is_some_and(|end| end == "service") {
+            true => own_files::effective(&now)
+                .map(name)
+                .eq(own_files::effective(&text).map(name)),
+            false => is_same(&now, &text) || is_earlier_check(&now),
+        };
+        if !now.is_empty() && !is_earlier && !own_files::is_recorded(paths, &path)? {
+            found.push((path, text));
+        }
+    }
+    Ok(found)
+}
+
+/// The same files, with the settings that differ.
+pub(crate) fn edited_earlier(paths: &Paths) -> Result<Edited, FileError> {
+    let mut found = Edited::new();
+    for (path, text) in earlier_originals(paths)? {
+        let names = edited::differing(&path, &text, &read(paths, &path)?);
+        found.insert(path.display().to_string(), names);
+    }
+    Ok(found)
 }
 
 /// Whether this host has anything of the shared address.
@@ -175,7 +234,7 @@ fn config(note: &Note) -> String {
         format!("    unicast_peer {{\n{}    }}\n", lines.concat())
     };
     format!(
-        "# Written by Quorate; changes are overwritten. The address that the masters share.\n\
+        "# Written by Quorate, which stops updating this file if you edit it. The address that the masters share.\n\
          global_defs {{\n    router_id {node}\n    vrrp_version 3\n    enable_script_security\n    script_user nobody\n}}\n\
          vrrp_script balancer {{\n    script \"{CHECK}\"\n    interval 1\n    timeout 2\n    fall 2\n    rise 2\n}}\n\
          vrrp_instance endpoint {{\n    state BACKUP\n    nopreempt\n    interface {interface}\n    virtual_router_id {}\n    priority {priority}\n    \
@@ -192,7 +251,7 @@ fn config(note: &Note) -> String {
 fn check(own: IpAddr) -> String {
     format!(
         "#!/bin/bash\n\
-         # Written by Quorate; changes are overwritten. Whether the balancer on this host leads on.\n\
+         # Written by Quorate, which stops updating this file if you edit it. Whether the balancer on this host leads on.\n\
          exec 2>/dev/null 3<>/dev/tcp/{own}/{BALANCER_ON_CONTROL_PLANE} || exit 1\n\
          read -r -t 0.5 -N 1 -u 3\n\
          [ $? -gt 128 ]\n"
@@ -207,7 +266,7 @@ fn rules(note: &Note) -> String {
         note.address, note.port
     );
     format!(
-        "# Written by Quorate; changes are overwritten. What comes for the address that the masters share goes to the balancer here.\n\
+        "# Written by Quorate, which stops updating this file if you edit it. What comes for the address that the masters share goes to the balancer here.\n\
          table ip {TABLE}\n\
          delete table ip {TABLE}\n\
          table ip {TABLE} {{\n\
@@ -228,7 +287,7 @@ fn rules_unit(paths: &Paths) -> String {
 pub(crate) fn watchdog(paths: &Paths) -> String {
     let load = packets::loader(paths, RULES);
     format!(
-        "# Written by Quorate; changes are overwritten.\n\
+        "# Written by Quorate, which stops updating this file if you edit it.\n\
          [Unit]\n\
          Description=Restores the redirection of the shared address after a firewall reload\n\
          After={RULES_UNIT}\n\
@@ -244,7 +303,7 @@ pub(crate) fn watchdog(paths: &Paths) -> String {
 
 fn unit() -> String {
     format!(
-        "# Written by Quorate; changes are overwritten.\n\
+        "# Written by Quorate, which stops updating this file if you edit it.\n\
          [Unit]\n\
          Description=keepalived for the shared address of this cluster's API\n\
          After=network-online.target {RULES_UNIT} {BALANCER_UNIT}\n\

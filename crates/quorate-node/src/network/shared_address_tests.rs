@@ -96,7 +96,7 @@ fn what_was_written_is_known_to_be_changed() {
     assert!(!has_part(&machine.paths));
     let note = note(&[("cp-1", 11)]);
     for (path, text, mode) in files(&machine.paths, &note) {
-        durable::write(&path, text.as_bytes(), mode).unwrap();
+        durable::write(&machine.paths.at(path), text.as_bytes(), mode).unwrap();
     }
     assert!(intact(&machine.paths, &note).unwrap());
     machine.write(
@@ -104,7 +104,16 @@ fn what_was_written_is_known_to_be_changed() {
         include_str!("../../../quorate/tests/released/host/etc/quorate/balancer-serves"),
     );
     assert!(intact(&machine.paths, &note).unwrap());
-    machine.write(CONFIG, "vrrp_instance mine {}\n");
+    durable::write_json(&machine.paths.state(NOTE), &note).unwrap();
+    assert!(edited_earlier(&machine.paths).unwrap().is_empty());
+    machine.write(
+        CONFIG,
+        config(&note).replace("advert_int 0.5", "advert_int 1"),
+    );
+    let edited = [(CONFIG.to_owned(), ["advert_int".to_owned()].into())];
+    assert_eq!(edited_earlier(&machine.paths).unwrap(), edited.into());
+    assert!(intact(&machine.paths, &note).unwrap());
+    machine.write(CONFIG, "");
     assert!(!intact(&machine.paths, &note).unwrap());
     machine.write("/var/lib/quorate/shared-address.json", "{");
     assert!(look(&machine.paths).is_err());

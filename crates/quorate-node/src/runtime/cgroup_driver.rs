@@ -7,10 +7,12 @@ use quorate_plan::observation::Cgroup;
 use serde_json::Value;
 
 use super::{containerd::CONTAINERD_CONFIG, edited, installed::Installed};
-use crate::system::{
-    durable::{self, FileError},
-    paths::Paths,
-};
+use crate::system::{durable::FileError, paths::Paths};
+
+const KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
+
+/// The kubelet creates this at each start.
+const KUBELET_SOCKET: &str = "/var/lib/kubelet/pod-resources/kubelet.sock";
 
 /// The cgroup version whose driver this host has: systemd for v2, and cgroupfs for v1. `None`: Quorate has installed no components, or all files that
 /// name the driver are lost.
@@ -18,24 +20,40 @@ pub(crate) fn of(paths: &Paths) -> Result<Option<Cgroup>, FileError> {
     let Some(installed) = Installed::read(paths)? else {
         return Ok(None);
     };
-    let read = |path| -> Result<String, FileError> {
-        let bytes = durable::read(&paths.at(path))?.unwrap_or_default();
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
-    };
     let (path, now) = (
         Path::new(CONTAINERD_CONFIG),
-        of_containerd(&read(CONTAINERD_CONFIG)?),
+        of_containerd(&read(paths, CONTAINERD_CONFIG)?),
     );
     if now.is_some() && !edited::is_edited(paths, &installed, path)? {
         return Ok(now);
     }
     // An edit only counts if the kubelet got the same driver.
-    let kubelet = of_kubelet(&read("/var/lib/kubelet/config.yaml")?);
-    if now.is_some() && now == kubelet {
+    let kubelet = of_kubelet(&read(paths, KUBELET_CONFIG)?);
+    if now.is_some() && (now == kubelet || has_asked(paths)?) {
         return Ok(now);
     }
     let own = edited::last_written(paths, path)?.and_then(|text| of_containerd(&text));
     Ok(own.or(kubelet).or(now))
+}
+
+/// Whether containerd's configuration has another driver than the kubelet.
+pub(crate) fn differs(paths: &Paths) -> Result<bool, FileError> {
+    let configured = of_containerd(&read(paths, CONTAINERD_CONFIG)?);
+    Ok(configured
+        .zip(of(paths)?)
+        .is_some_and(|(configured, used)| configured != used))
+}
+
+/// Whether the kubelet has started since the last edit, beside a containerd 2. That tells the kubelet its driver.
+fn has_asked(paths: &Paths) -> Result<bool, FileError> {
+    let changed = |path| paths.at(path).metadata().and_then(|it| it.modified()).ok();
+    let config: Value = toml::from_str(&read(paths, CONTAINERD_CONFIG)?).unwrap_or_default();
+    Ok(config["version"].as_u64() >= Some(3)
+        && changed(KUBELET_SOCKET) > changed(CONTAINERD_CONFIG))
+}
+
+fn read(paths: &Paths, path: &str) -> Result<String, FileError> {
+    Ok(edited::text(paths, Path::new(path))?.unwrap_or_default())
 }
 
 fn of_containerd(text: &str) -> Option<Cgroup> {
@@ -92,6 +110,17 @@ mod tests {
         machine.write("/var/lib/kubelet/config.yaml", "cgroupDriver: cgroupfs");
         machine.write(CONTAINERD_CONFIG, config(Cgroup::V2));
         assert_eq!(of(&machine.paths).unwrap(), Some(Cgroup::V1));
+        assert!(differs(&machine.paths).unwrap());
+        machine.write(KUBELET_SOCKET, "");
+        let socket = std::fs::File::open(machine.paths.at(KUBELET_SOCKET)).unwrap();
+        socket
+            .set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(1))
+            .unwrap();
+        assert!(
+            !differs(&machine.paths).unwrap(),
+            "the kubelet has asked containerd 2"
+        );
+        socket.set_modified(std::time::UNIX_EPOCH).unwrap();
         machine.write("/var/lib/kubelet/config.yaml", "cgroupDriver: systemd");
         assert_eq!(of(&machine.paths).unwrap(), Some(Cgroup::V2));
     }

@@ -1,4 +1,4 @@
-//! Tells Quorate's own configuration files and CNI plugins from those that someone else has changed, and leaves the latter alone. Start at [`write()`]
+//! Tells Quorate's own configuration files, programs and CNI plugins from those that someone else has changed, and leaves the latter alone. Start at [`write()`]
 //! and [`all`].
 //!
 //! A file is Quorate's if its size and time are those in [`Installed`], which is all that earlier releases recorded, or if Quorate has written its
@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -20,8 +21,17 @@ use crate::system::{
 pub(crate) const HEAD: &str =
     "# Written by Quorate, which stops updating this file if you edit it.\n";
 
-/// The folders of the configuration files.
-const CONFIGURATION: [&str; 2] = ["/etc/containerd", "/etc/systemd/system"];
+/// How the paths of the configuration files begin.
+const CONFIGURATION: [&str; 3] = [
+    "/etc/containerd/",
+    "/etc/systemd/system/containerd.service",
+    "/etc/systemd/system/kubelet.service.d/10-kubeadm.conf",
+];
+
+const KUBELET_UNIT: &str = "/etc/systemd/system/kubelet.service";
+
+/// The folder of the programs from a bundle.
+const PROGRAMS: &str = "/usr/local/bin";
 
 const RECORD: &str = "written.json";
 
@@ -29,13 +39,13 @@ const RECORD: &str = "written.json";
 const TEXTS_MAX: usize = 4;
 
 /// The texts that Quorate has written to each file, the newest last.
-type Written = BTreeMap<PathBuf, Vec<String>>;
+pub(super) type Written = BTreeMap<PathBuf, Vec<String>>;
 
-fn written(paths: &Paths) -> Result<Written, FileError> {
+pub(super) fn written(paths: &Paths) -> Result<Written, FileError> {
     Ok(durable::read_derived_json(&paths.state(RECORD))?.unwrap_or_default())
 }
 
-fn record(paths: &Paths, path: &Path, text: &str) -> Result<(), FileError> {
+pub(super) fn record(paths: &Paths, path: &Path, text: &str) -> Result<(), FileError> {
     let mut all = written(paths)?;
     let texts = all.entry(path.to_owned()).or_default();
     if texts.last().is_some_and(|last| last == text) {
@@ -52,16 +62,35 @@ pub(super) fn last_written(paths: &Paths, path: &Path) -> Result<Option<String>,
     Ok(written(paths)?.remove(path).and_then(|mut all| all.pop()))
 }
 
-fn is_configuration(path: &Path) -> bool {
-    CONFIGURATION.iter().any(|folder| path.starts_with(folder))
+/// Whether this is a configuration file of containerd or the kubelet, as opposed to those in [`super::own_files`].
+pub(super) fn is_configuration(path: &Path) -> bool {
+    path == Path::new(KUBELET_UNIT)
+        || CONFIGURATION
+            .iter()
+            .any(|begin| path.to_string_lossy().starts_with(begin))
 }
 
-fn text(paths: &Paths, path: &Path) -> Result<Option<String>, FileError> {
+/// Whether a program or plugin is that of one of this host's bundles. An interrupted upgrade or a rollback leaves such a file.
+fn is_from_a_bundle(paths: &Paths, path: &Path) -> bool {
+    let (file, name) = (paths.at(path), path.file_name().unwrap_or_default());
+    let size = |file: &Path| file.metadata().ok().map(|about| about.len());
+    let bundles = fs::read_dir(paths.state("bundles"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut originals = bundles
+        .flat_map(|bundle| ["bin", "cni"].map(|folder| bundle.path().join(folder).join(name)));
+    originals.any(|original| {
+        size(&original) == size(&file) && fs::read(&original).ok() == fs::read(&file).ok()
+    })
+}
+
+pub(super) fn text(paths: &Paths, path: &Path) -> Result<Option<String>, FileError> {
     let bytes = durable::read(&paths.at(path))?;
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Whether someone else has changed a configuration file or replaced a CNI plugin. A missing or empty one is lost instead.
+/// Whether someone else has changed a configuration file or replaced a program or CNI plugin. A missing or empty one is lost instead.
 pub(crate) fn is_edited(
     paths: &Paths,
     installed: &Installed,
@@ -77,9 +106,8 @@ pub(crate) fn is_edited(
     if now == *then || now.size == 0 {
         return Ok(false);
     }
-    if path.starts_with(quorate_plan::observation::CNI_PLUGINS) {
-        // A link leads into a bundle.
-        return Ok(now.link.is_none() || now.link != then.link);
+    if path.starts_with(quorate_plan::observation::CNI_PLUGINS) || path.starts_with(PROGRAMS) {
+        return Ok(!is_from_a_bundle(paths, path));
     }
     if !is_configuration(path) {
         return Ok(false);
@@ -102,22 +130,34 @@ pub(crate) fn all(
         if !is_edited(paths, installed, path)? {
             continue;
         }
-        let mut names = BTreeSet::new();
-        if let Some(own) = last_written(paths, path)? {
-            let now = text(paths, path)?.unwrap_or_default();
-            if let Some((own, now)) = settings(path, &own).zip(settings(path, &now)) {
-                names.extend(
-                    own.symmetric_difference(&now)
-                        .map(|(name, _)| shown::line(name)),
-                );
-            }
-        }
-        found.insert(path.display().to_string(), names);
+        found.insert(path.display().to_string(), differences(paths, path)?);
     }
     Ok(found)
 }
 
-/// The names and values in a TOML file or a unit. `None`: it is invalid.
+/// The names of the settings in which a file differs from Quorate's last text.
+pub(super) fn differences(paths: &Paths, path: &Path) -> Result<BTreeSet<String>, FileError> {
+    match last_written(paths, path)? {
+        Some(own) => Ok(differing(
+            path,
+            &own,
+            &text(paths, path)?.unwrap_or_default(),
+        )),
+        None => Ok(BTreeSet::new()),
+    }
+}
+
+/// The names of the settings in which two texts of a file differ.
+pub(crate) fn differing(path: &Path, own: &str, now: &str) -> BTreeSet<String> {
+    let (own, now) = settings(path, own)
+        .zip(settings(path, now))
+        .unwrap_or_default();
+    own.symmetric_difference(&now)
+        .map(|(name, _)| shown::line(name))
+        .collect()
+}
+
+/// The names and values in a TOML file, or in one with a setting on each line. `None`: it is invalid.
 fn settings(path: &Path, text: &str) -> Option<BTreeSet<(String, String)>> {
     fn add(found: &mut BTreeSet<(String, String)>, name: &str, value: &toml::Value) {
         let Some(table) = value.as_table() else {
@@ -139,8 +179,10 @@ fn settings(path: &Path, text: &str) -> Option<BTreeSet<(String, String)>> {
     if path.extension().is_some_and(|end| end == "toml") {
         add(&mut found, "", &toml::from_str(text).ok()?);
     } else {
-        let pairs = text.lines().filter_map(|line| line.trim().split_once('='));
-        let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphabetic());
+        let pairs = text
+            .lines()
+            .filter_map(|line| line.trim().split_once(['=', ' ']));
+        let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphabetic() || c == '_');
         let pairs = pairs.filter(|(name, _)| is_name(name));
         found.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }

@@ -1,29 +1,35 @@
-//! The settings of containerd 1 that version 2 ignores or lacks. It starts with each of them, and its node is Ready. Start at [`check`].
+//! The settings of containerd 1 that version 2 ignores or lacks. It starts with each of them, and its node is Ready. Start at [`look`].
 
 use std::fs;
 
+use quorate_plan::observation::ContainerdLosses as Losses;
 use serde_json::Value;
 
-use crate::system::{durable, paths::Paths, shown};
+use crate::system::{
+    command::{Command, TOOL_WITHIN, Tools},
+    durable,
+    paths::Paths,
+    shown,
+};
 
 const CRI: &str = "io.containerd.grpc.v1.cri";
 
 /// The types of runtimes that version 2 has removed.
 const REMOVED: [&str; 2] = ["io.containerd.runc.v1", "io.containerd.runtime.v1.linux"];
 
-/// What the owner has to change before the replacement, as sentences.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Losses {
-    /// Pulls or pods would fail.
-    pub(crate) certain: Vec<String>,
-    /// They may fail.
-    pub(crate) possible: Vec<String>,
+/// Checks the settings of the installed containerd. `None`: it shows none in the format of version 1.
+pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Option<Losses> {
+    let dump = Command::new("containerd", TOOL_WITHIN).args(["config", "dump"]);
+    // Its errors quote the file, which may contain passwords.
+    check(paths, &tools.run(dump).await.ok()?.text().ok()?)
 }
 
 /// Checks the output of `containerd config dump`, which has the defaults and all imports. `None`: it is no such text.
-pub(crate) fn check(paths: &Paths, dump: &str) -> Option<Losses> {
+fn check(paths: &Paths, dump: &str) -> Option<Losses> {
     let config: Value = toml::from_str(dump).ok()?;
     let (cri, mut found) = (config["plugins"].get(CRI)?, Losses::default());
+    // Version 2 still has this plugin, without the settings of runtimes.
+    cri.get("containerd")?;
     let entries = |table: &Value| table.as_object().cloned().unwrap_or_default();
     for (registry, settings) in entries(&cri["registry"]["configs"]) {
         if entries(&settings["tls"])

@@ -10,4 +10,5 @@ pub(crate) mod image_store;
 pub(crate) mod installed;
 pub(crate) mod migration;
 pub(crate) mod open_files;
+pub(crate) mod own_files;
 pub(crate) mod sandbox;

@@ -108,9 +108,9 @@ problems! {
     FileLost = "file-lost", stays, "a file that a node needs at its next boot is missing, empty or invalid",
         command "quorate apply",
         [OUTAGE, &[KubeletFails, BalancerStopped, SharingDiffers]];
-    FileEdited = "file-edited", may_pass, "containerd exits after each start, and someone has edited its files",
+    FileEdited = "file-edited", may_pass, "someone has edited the files of a unit that fails, or containerd's cgroup driver",
         command "quorate apply --accept file-edited=NODE",
-        [OUTAGE, &[ProblemKind::UnitStopped, KubeletFails]];
+        [OUTAGE, &[ProblemKind::UnitStopped, KubeletFails, BalancerStopped, SharingDiffers]];
     AdminForbidden = "admin-forbidden", may_pass, "admin.conf does not have the rights of an administrator, and kube-vip or Quorate needs them",
         command "quorate apply --accept admin-revoked=NODE",
         [];
@@ -135,6 +135,9 @@ problems! {
     KubeletFails = "kubelet-fails", may_pass, "a kubelet exits after each start",
         manual "read `journalctl -u kubelet` on NODE",
         [OUTAGE];
+    SwapRefused = "swap-refused", stays, "a kubelet would not start again, because its host has swap",
+        manual "run `swapoff -a` on NODE, and remove swap from /etc/fstab",
+        [];
     UnitDisabled = "unit-disabled", stays, "a unit does not start at boot",
         command "quorate apply",
         [];
@@ -224,6 +227,9 @@ problems! {
         [];
     FlannelAddress = "flannel-address", may_pass, "Flannel uses another address than that of its node",
         command "quorate tune",
+        [&[DnsFails]];
+    CalicoAddress = "calico-address", stays, "Calico uses the shared address for a node",
+        manual "give calico-node the variable IP_AUTODETECTION_METHOD=kubernetes-internal-ip, or with its operator `nodeAddressAutodetectionV4: { kubernetes: NodeInternalIP }`",
         [&[DnsFails]];
     WebhookUnreachable = "webhook-unreachable", may_pass, "an admission webhook rejects writes because it cannot be called",
         command "quorate explain webhook-unreachable",

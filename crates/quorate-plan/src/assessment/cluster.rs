@@ -81,6 +81,7 @@ impl Judge<'_> {
                 }
                 Some(object) => {
                     self.flannel(node, object);
+                    self.calico(node, object);
                     // Pods that are already bound to the node continue, but the kubelet rejects new ones and may evict others.
                     for pressure in &object.pressures {
                         self.problem(
@@ -98,6 +99,17 @@ impl Judge<'_> {
                 other,
                 "the cluster file does not name this node",
             );
+        }
+    }
+
+    fn calico(&mut self, node: &NodeName, object: &Node) {
+        let moving = crate::derived::calico::moving_address(&self.intent.spec, self.seen);
+        if let Some(address) = object.other_calico_address.filter(|it| Some(*it) == moving) {
+            let what = format!(
+                "Calico uses the shared address {address} instead of {}",
+                list(&object.addresses)
+            );
+            self.problem(ProblemKind::CalicoAddress, node, what);
         }
     }
 

@@ -88,14 +88,17 @@ impl Judge<'_> {
             .map(|fault| self.of_fault(node, fault))
             .collect();
         found.extend(self.full_disk(node, facts));
-        let breaking = edited::of_failing_runtime(spec, facts);
-        if !breaking.is_empty() {
+        if let Some((harm, files)) = edited::breakage(spec, facts) {
             let what = format!(
-                "containerd exits after each start, and these files were edited: {}",
-                edited::describe(&breaking)
+                "{harm}, and these files were edited: {}",
+                edited::describe(&files)
             );
             found.push(Problem::on_node(ProblemKind::FileEdited, node, what));
         }
+        // A kubelet that is down already is reported with this cause.
+        let runs = matches!(facts.units.get(), Ok(units) if units.get("kubelet").is_some_and(|unit| unit.active));
+        let swap = next_boot::refused_swap(facts, true).filter(|_| runs);
+        found.extend(swap.map(|why| Problem::on_node(ProblemKind::SwapRefused, node, why)));
         let mut lost = next_boot::lost_keys(spec, self.seen, facts);
         if matches!(
             (facts.components.get(), facts.mark.get()),

@@ -36,7 +36,7 @@ use crate::{
 pub use catalogue::ProblemKind;
 pub use certificates::Expiry;
 pub use kube_vip::is_behind_kube_vip;
-pub use notices::{Notice, NoticeKind};
+pub use notices::{Notice, NoticeKind, all as notices};
 pub use problem::{Next, Problem};
 pub use roles::{Role, RoleHolders};
 pub use sharing::SharedAddress;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Intent, Observation,
-    derived::{edited, next_boot, revocation},
+    derived::{calico, edited, next_boot, revocation},
 };
 
 /// Something that is no problem.
@@ -29,9 +29,12 @@ pub enum NoticeKind {
     AdminRevoked,
     /// A node may not come back after a reboot.
     WouldNotStart,
+    /// Calico may choose the shared address for a node.
+    CalicoAddress,
 }
 
-pub(super) fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
+/// All notices about a cluster.
+pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
     let (spec, mut found) = (&intent.spec, Vec::new());
     for (node, ..) in spec.machines() {
         let Ok(facts) = seen.host(node) else { continue };
@@ -39,10 +42,10 @@ pub(super) fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
             let on = node.to_string();
             found.push(Notice { on, code, what });
         };
-        if let Some(why) = next_boot::refused_swap(facts, true) {
+        for why in next_boot::lost_settings(facts) {
             note(
                 NoticeKind::WouldNotStart,
-                format!("{why}: run `swapoff -a` there, and remove swap from /etc/fstab"),
+                format!("{why}; see `quorate explain would-not-start`"),
             );
         }
         if next_boot::lacks_runtime_at_boot(facts) {
@@ -52,8 +55,8 @@ pub(super) fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
                     .to_owned(),
             );
         }
-        let files = edited::files(spec, facts);
-        if !files.is_empty() && edited::of_failing_runtime(spec, facts).is_empty() {
+        let files = edited::all(spec, facts);
+        if !files.is_empty() && edited::breakage(spec, facts).is_none() {
             let files = edited::describe(&files);
             note(
                 NoticeKind::FileEdited,
@@ -69,6 +72,13 @@ pub(super) fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
             code: NoticeKind::AdminRevoked,
             what: "admin.conf is revoked, and stays so; see `quorate explain admin-revoked`"
                 .to_owned(),
+        });
+    }
+    if let Some(address) = calico::at_risk(spec, seen) {
+        found.push(Notice {
+            on: "cluster".to_owned(),
+            code: NoticeKind::CalicoAddress,
+            what: format!("Calico may choose the shared address {address} for a node, whose pods are then cut off when it moves: {}", super::ProblemKind::CalicoAddress.next().text()),
         });
     }
     found

@@ -36,6 +36,12 @@ pub enum Next {
 }
 
 impl Next {
+    /// The command or the instruction.
+    pub fn text(&self) -> &str {
+        let (Self::Command(text) | Self::Manual(text)) = self;
+        text
+    }
+
     fn for_node(self, node: &NodeName) -> Self {
         let named = |text: String| text.replace("NODE", node.as_str());
         match self {

@@ -105,8 +105,9 @@ fn lasting(
 ) -> Option<RoleHolders> {
     let lasts = |node: &NodeName| {
         let facts = seen.host(node).ok()?;
-        let starts =
-            next_boot::faults(facts).ok()?.is_empty() && !next_boot::has_expired_kubelet(facts);
+        let starts = next_boot::faults(facts).ok()?.is_empty()
+            && !next_boot::has_expired_kubelet(facts)
+            && next_boot::refused_swap(facts, true).is_none();
         Some(starts && too_little_for_etcd(facts).is_none())
     };
     let nodes: BTreeSet<NodeName> = voters

@@ -46,6 +46,25 @@ pub struct Manifest {
     /// The mounts of host paths that kubeadm does not add by itself. Backups lack them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub added_mounts: BTreeSet<Mount>,
+    /// More settings of its container. Backups lack them.
+    #[serde(default, skip_serializing_if = "Container::is_empty")]
+    pub container: Container,
+}
+
+/// The settings of a container that owners change besides flags and mounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Container {
+    /// Its variables, apart from those for a proxy. Only values that tune Go or Kubernetes are read: all others are hidden.
+    pub variables: BTreeMap<String, String>,
+    /// Its requests and limits, by names such as `limits.memory`.
+    pub resources: BTreeMap<String, String>,
+}
+
+impl Container {
+    /// Whether it has none of them.
+    pub fn is_empty(&self) -> bool {
+        self.variables.is_empty() && self.resources.is_empty()
+    }
 }
 
 /// A path of the host in a static pod.

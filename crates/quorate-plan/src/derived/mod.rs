@@ -1,6 +1,7 @@
 //! Conclusions from an observation, which guards, the planner and the assessment share.
 
 pub mod bypass;
+pub mod calico;
 pub mod dry_run;
 pub mod edited;
 pub mod health;

@@ -101,6 +101,7 @@ pub(crate) fn obstacles(facts: &HostFacts, reboots: bool) -> Result<BTreeSet<Str
         all.insert("the kubelet's certificate has expired".to_owned());
     }
     all.extend(refused_swap(facts, reboots).map(str::to_owned));
+    all.extend(lost_settings(facts).filter(|_| reboots).cloned());
     if reboots && lacks_runtime_at_boot(facts) {
         all.insert(Fault::Disabled("containerd").to_string());
     }
@@ -118,6 +119,14 @@ pub(crate) fn refused_swap(facts: &HostFacts, reboots: bool) -> Option<&'static 
         (reboots && facts.maintenance.get().ok()?.swap_at_boot)
             .then_some("the next boot activates swap, and the kubelet refuses to start with swap")
     }
+}
+
+/// The kernel settings that a node loses at its next boot, as sentences. Its owner may set them in a way that Quorate does not know.
+pub(crate) fn lost_settings(facts: &HostFacts) -> impl Iterator<Item = &String> {
+    // Quorate's own file is reported as lost, and restored.
+    let is_known = is_node(facts) && !lacks(facts, FileKind::KernelSettings);
+    let known = facts.maintenance.get().ok().filter(|_| is_known);
+    known.into_iter().flat_map(|own| &own.lost_at_boot)
 }
 
 /// Whether a node of another tool runs on a containerd that systemd does not start at boot. Its owner may start it in another way.

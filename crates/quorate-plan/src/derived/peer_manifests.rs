@@ -8,7 +8,7 @@ use crate::{
     NodeName, Observation, Spec,
     control_plane::{
         inheritance::{self, Origin},
-        manifest::{Manifest, Mount},
+        manifest::{Container, Manifest, Mount},
     },
     primitives::secrets,
 };
@@ -25,6 +25,9 @@ pub struct Common {
     pub differing: BTreeSet<String>,
     /// Mounts beyond kubeadm's own.
     pub mounts: BTreeSet<Mount>,
+    /// Variables and resources.
+    #[serde(default, skip_serializing_if = "Container::is_empty")]
+    pub container: Container,
 }
 
 impl Common {
@@ -37,6 +40,19 @@ impl Common {
             .collect();
         let mut mounts = peers.first()?.added_mounts.clone();
         mounts.retain(|mount| peers.iter().all(|peer| peer.added_mounts.contains(mount)));
+        let mut container = peers.first()?.container.clone();
+        for Container {
+            variables,
+            resources,
+        } in peers.iter().map(|peer| &peer.container)
+        {
+            container
+                .variables
+                .retain(|name, value| variables.get(name) == Some(value));
+            container
+                .resources
+                .retain(|name, value| resources.get(name) == Some(value));
+        }
         let all: Vec<Flags> = peers.into_iter().map(flags).collect();
         let (mut flags, mut differing) = (Flags::new(), BTreeSet::new());
         for name in all.iter().flat_map(Flags::keys) {
@@ -64,14 +80,16 @@ impl Common {
             flags,
             differing,
             mounts,
+            container,
         })
     }
 
-    /// Whether a flag has a secret, which does not leave its host.
+    /// Whether a flag or a variable may have a secret, which does not leave its host.
     pub fn has_secret(&self) -> bool {
         self.flags
             .values()
             .flatten()
+            .chain(self.container.variables.values())
             .any(|value| secrets::is_hidden(value))
     }
 

@@ -134,6 +134,9 @@ pub struct ApiView {
     /// It does not treat the user in this host's admin.conf as an administrator.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forbids_admin: bool,
+    /// The cluster is known to run a Calico that [guesses addresses](crate::derived::calico::guesses_addresses).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub calico_guesses_addresses: bool,
     /// Admission webhooks that reject writes because they cannot be called: the name, and why.
     #[serde(default = "none_recorded")]
     pub unreachable_webhooks: Seen<BTreeMap<String, String>>,
@@ -273,6 +276,9 @@ pub struct Node {
     /// The address at which Flannel receives its pods' traffic, if that is none of them, and no annotation of the owner has chosen it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_flannel_address: Option<IpAddr>,
+    /// The address that Calico has chosen for it, if that is none of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_calico_address: Option<IpAddr>,
     /// How long ago its kubelet last renewed the node's lease (`kube-node-lease`), by the clock of the observing host. The value is wrong by the
     /// difference between the clocks of the two hosts. `None`: there is no lease.
     pub heartbeat: Option<Duration>,

@@ -17,12 +17,15 @@ pub struct Components {
     pub bundle: String,
     /// Files that differ from the installed ones: missing, or with another size or time. Edited ones are not among them.
     pub differing: BTreeSet<String>,
-    /// Configuration files and CNI plugins that someone else has changed, each with the names of the settings that are known to differ.
+    /// Configuration files, programs and CNI plugins that someone else has changed, each with the names of the settings that are known to differ.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub edited: BTreeMap<String, BTreeSet<String>>,
     /// The cgroup version whose driver the host has, which need not be its current one. `None`: every file that names the driver is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured_for: Option<Cgroup>,
+    /// Whether containerd is configured for another cgroup driver than the kubelet uses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drivers_differ: bool,
     /// [`crate::kubeadm::RuntimeSettings::digest`] of the settings with which containerd and the kubelet were configured.
     pub configuration: String,
     /// If the programs come from packages: those of [`crate::spec::Packages::NAMES`] that are installed now. `None`: the programs come from the

@@ -26,6 +26,12 @@ pub struct Maintenance {
     /// The host activates swap at its next boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub swap_at_boot: bool,
+    /// Kernel settings for the pod network that the host has, and loses at its next boot, each as a sentence.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_at_boot: Vec<String>,
+    /// Files of Quorate's units and of package repositories that someone else has changed, as in [`super::Components::edited`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub edited: BTreeMap<String, BTreeSet<String>>,
     /// A fault of a drill is not reverted yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_fault: bool,

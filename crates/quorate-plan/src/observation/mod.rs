@@ -71,7 +71,7 @@ pub use old_address::{OldAddress, OldAddressRule};
 pub use pki::{Certificate, Pki};
 pub use sharing::{Share, Sharing};
 pub use static_pods::StaticPod;
-pub use system::{Firewall, Nft, System};
+pub use system::{ContainerdLosses, Firewall, Nft, System};
 pub use volume::{EtcdVolume, OwnVolume, VolumeContent, VolumeMark};
 
 /// One observation of all machines.

@@ -36,6 +36,18 @@ pub struct System {
     /// That pod has a process.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_kube_vip: bool,
+    /// What its containerd 1 would lose in an upgrade. Only observed with [`super::Look::compatibility`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub containerd_losses: Option<ContainerdLosses>,
+}
+
+/// The settings that the owner has to change before containerd 2 replaces version 1, as sentences.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ContainerdLosses {
+    /// Pulls or pods would fail.
+    pub certain: Vec<String>,
+    /// They may fail.
+    pub possible: Vec<String>,
 }
 
 /// Whether a host has `nft`.

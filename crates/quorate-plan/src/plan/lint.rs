@@ -415,6 +415,7 @@ impl<'a> Reader<'a> {
             | HostState::PortsOpened(_)
             | HostState::Nftables(_)
             | HostState::UnitsStarted(_)
+            | HostState::FilesReplaced(_)
             | HostState::OldAddress(_) => {}
         }
     }

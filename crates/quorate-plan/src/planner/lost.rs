@@ -124,23 +124,28 @@ fn add_all(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(),
         let Ok(faults) = next_boot::faults(facts) else {
             continue;
         };
-        let breaking = edited::of_failing_runtime(spec, facts);
+        let breaking = edited::breakage(spec, facts);
         let is_whole = faults.is_empty()
-            && breaking.is_empty()
+            && breaking.is_none()
             && next_boot::stopped_units(facts).is_empty()
             && next_boot::lost_keys(spec, seen, facts).is_empty();
         if is_whole || !is_own(spec, node, facts) || !next_boot::has_joined(spec, seen, node) {
             continue;
         }
         let steps = files(intent, seen, node, &faults)?;
-        if !breaking.is_empty() {
-            let (node, files) = (node.clone(), edited::describe(&breaking));
-            let refusal = Refusal::FileEdited { node, files };
+        let components = edited::of_components(spec, facts);
+        let is_component = |(_, files): &(_, edited::Edited)| {
+            files.keys().any(|path| components.contains_key(path))
+        };
+        let reinstalls = breaking.as_ref().is_some_and(is_component);
+        if let Some((why, files)) = breaking {
+            let (node, files) = (node.clone(), edited::describe(&files));
+            let refusal = Refusal::FileEdited { node, why, files };
             if !refusal.accepted(&intent.accepted) {
                 return Err(refusal);
             }
         }
-        if lacks_components(facts) || !breaking.is_empty() {
+        if lacks_components(facts) || reinstalls {
             reinstalled.push((node, steps));
         } else {
             together.extend(steps);

@@ -8,6 +8,7 @@ mod converge;
 mod convert;
 mod defragment;
 mod draft;
+mod edits;
 pub mod existing;
 pub mod firewall;
 mod leaving_node;
@@ -123,6 +124,7 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
         Goal::ScheduleBackups { schedule } => backups::schedule(intent, seen, schedule.as_ref()),
         Goal::Restore { restore, backup } => restore::plan(intent, seen, restore, backup),
     };
+    edits::respect(intent, seen, &mut planning);
     other_runtime::refuse(intent, seen, &mut planning);
     arriving::wait_for_hosts(intent, seen, &mut planning);
     repair::or_by_hand(intent, seen, &mut planning.refused);

@@ -195,6 +195,7 @@ mod tests {
                 files: Default::default(),
                 encryption: None,
                 added_mounts: Default::default(),
+                container: Default::default(),
                 proxies: Default::default(),
             };
             assert_eq!(turned_off_by(&manifest).is_some(), is_off, "{flag}");

@@ -291,8 +291,7 @@ fn for_official_components(
     }
 }
 
-/// Whether the kubelet that a new node gets would refuse to start with swap. `exchange.rs` checks new control-plane nodes of clusters that another
-/// tool created.
+/// Whether the kubelet that a new worker inherits from another tool would refuse to start with swap. `exchange.rs` checks new control-plane nodes.
 fn refuses_swap(
     intent: &Intent,
     seen: &Observation,
@@ -300,11 +299,7 @@ fn refuses_swap(
     facts: &HostFacts,
 ) -> Result<bool, Missing> {
     let adopted = situation::adopted(&intent.spec, seen)?;
-    let checked = match role {
-        Role::ControlPlane => made_here(intent, seen),
-        Role::Worker => adopted.is_some() || made_here(intent, seen),
-        Role::Balancer => false,
-    };
+    let checked = role == Role::Worker && adopted.is_some();
     let kind = situation::machine_kind(&intent.spec, seen)?;
     let mut kubelet = situation::settings(intent, seen, kind, adopted).kubelet();
     if let Some(installed) = facts.kubelet.get()? {

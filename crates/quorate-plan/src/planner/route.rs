@@ -193,6 +193,18 @@ fn obstacles(
             Some(known) => Compatibility::removed(&known.get()?.deprecated_apis, target),
             None => Vec::new(),
         };
+        let losses = seen
+            .system(node)
+            .and_then(|it| it.containerd_losses.as_ref());
+        if let Some(losses) = losses.filter(|_| target.minor() >= NEEDS_CONTAINERD_2_SINCE) {
+            risks.extend(losses.possible.iter().cloned());
+            found.extend(
+                (!losses.certain.is_empty()).then(|| Refusal::UpgradeBlocked {
+                    node: node.clone(),
+                    reason: losses.certain.join("; "),
+                }),
+            );
+        }
         if preflight::is_too_old(&machine.kernel) {
             risks.push(format!(
                 "current versions of Kubernetes do not support Linux {}",

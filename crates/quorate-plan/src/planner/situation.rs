@@ -23,9 +23,8 @@ use crate::{
     spec::{BringUp, Role},
 };
 
-/// The properties that the kubelets of all nodes are configured for, because kubeadm gives them one configuration. The provider reports them before the
-/// machines exist. Without a provider, they are those of the first control-plane node that was observed, and `preflight` refuses hosts that do not fit.
-/// Each host has its own cgroup driver.
+/// The properties that the kubelets' configuration in the cluster is for. The provider reports them before the machines exist. Without a provider, they
+/// are those of the first control-plane node that was observed. Each host adapts its own copy.
 pub(super) fn machine_kind(spec: &Spec, seen: &Observation) -> Result<MachineKind, Missing> {
     let mut missing = Missing::not_looked("a control-plane node");
     for (i, node) in spec.control_plane.keys().enumerate() {

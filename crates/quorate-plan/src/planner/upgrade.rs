@@ -286,7 +286,23 @@ pub(super) fn warnings(intent: &Intent, seen: &Observation, plan: &crate::Plan) 
         .keys()
         .filter(|_| renews(intent) && !plan.is_empty())
         .filter_map(warning)
+        .chain(selinux_mount(intent, seen, plan))
         .collect()
+}
+
+/// The warning before kubelets get `SELinuxMount`.
+fn selinux_mount(intent: &Intent, seen: &Observation, plan: &crate::Plan) -> Option<String> {
+    let since = quorate_base::releases::SELINUX_MOUNT_SINCE;
+    let is_before = |version: &str| Version::parse(version).is_some_and(|it| it.minor() < since);
+    let nodes = seen.api().ok()??.nodes.get().ok()?;
+    let is_affected = |(node, object): (&NodeName, &crate::observation::Node)| {
+        let machine = seen.host(node).and_then(|facts| facts.machine.get());
+        is_before(&object.kubelet) && machine.is_ok_and(|machine| machine.enforces_selinux)
+    };
+    let upgrades = matches!(intent.goal, Goal::Upgrade { .. }) && !plan.is_empty();
+    (upgrades && !is_before(&intent.spec.kubernetes) && nodes.iter().any(is_affected)).then(|| format!(
+        "nodes enforce SELinux: from 1.{since} on, pods with different SELinux labels cannot share a volume on one node, unless they have `seLinuxChangePolicy: Recursive`"
+    ))
 }
 
 fn block(draft: &mut Draft, node: &NodeName, reason: String) {

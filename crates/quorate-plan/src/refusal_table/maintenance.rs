@@ -74,13 +74,15 @@ macro_rules! maintenance_refusals {
         faults: BTreeSet<String>,
     } => "{node} would not start again: {}; `quorate status` names the remedy", list(faults);
 
-    /// containerd does not start, and someone has changed its files.
+    /// Someone has changed files of a host, and that has broken something, or the plan has to change them too.
     FileEdited = "file-edited", accepted; Settles {
-        /// The node.
+        /// The host.
         node: NodeName,
+        /// Why they cannot stay.
+        why: String,
         /// The files, with the settings that differ.
         files: String,
-    } => "containerd on {node} exits after each start, and these files were edited: {files}";
+    } => "{node}: {why}, and these files were edited: {files}";
 
     /// The owner has revoked admin.conf, and a part of the cluster needs it.
     AdminRevoked = "admin-revoked", accepted; Settles {

@@ -40,6 +40,7 @@ mod etcd_image_recorded;
 mod etcd_member;
 mod etcd_upgraded;
 mod etcd_volume;
+mod files_replaced;
 mod files_restored;
 mod flannel_addresses;
 mod guarded;
@@ -289,6 +290,7 @@ macro_rules! host_states {
             etcd_member::EtcdMember = "etcdMember",
             etcd_upgraded::EtcdUpgraded = "etcdUpgraded",
             etcd_volume::EtcdVolume = "etcdVolume",
+            files_replaced::FilesReplaced = "filesReplaced",
             files_restored::FilesRestored = "filesRestored",
             flannel_addresses::FlannelAddresses = "flannelAddresses",
             guarded::Guarded = "guarded",

@@ -31,6 +31,7 @@ fn power(power: Power) -> Seen<InfraView> {
 fn lease(seen: &mut Observation, seconds: u64) {
     let object = Node {
         other_flannel_address: None,
+        other_calico_address: None,
         ready: true,
         reason: String::new(),
         pressures: BTreeSet::new(),

@@ -421,6 +421,7 @@ fn a_joining_node_is_compared_before_it_is_added() {
             files: BTreeMap::new(),
             encryption: None,
             added_mounts: Default::default(),
+            container: Default::default(),
             proxies: BTreeMap::new(),
         };
         facts(&mut named, name).manifests =
@@ -436,6 +437,7 @@ fn a_joining_node_is_compared_before_it_is_added() {
         files: BTreeMap::new(),
         encryption: None,
         added_mounts: Default::default(),
+        container: Default::default(),
         proxies: BTreeMap::new(),
     };
     facts(&mut differing, "b").manifests =

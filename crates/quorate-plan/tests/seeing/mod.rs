@@ -122,6 +122,7 @@ fn ready(name: &str) -> HostFacts {
             differing: BTreeSet::new(),
             edited: BTreeMap::new(),
             configured_for: None,
+            drivers_differ: false,
             configuration: "c".into(),
             packages: None,
         })),
@@ -166,6 +167,7 @@ fn manifest() -> Manifest {
         files: BTreeMap::new(),
         encryption: None,
         added_mounts: Default::default(),
+        container: Default::default(),
         proxies: BTreeMap::new(),
     }
 }
@@ -179,6 +181,7 @@ pub fn ready_api(ready: bool) -> ApiView {
         compatibility: None,
         served_not_after: None,
         forbids_admin: false,
+        calico_guesses_addresses: false,
         proxy_sets_conntrack_limit: Seen::now(false),
         unreachable_webhooks: untold(),
         absent_objects: untold(),

@@ -206,6 +206,7 @@ pub fn repair() -> Procedure {
         .insert("10.0.0.77".parse().expect("an address"));
     let gone = Node {
         other_flannel_address: None,
+        other_calico_address: None,
         ready: false,
         reason: "Kubelet stopped posting node status.".into(),
         control_plane: true,

@@ -26,13 +26,22 @@ impl World {
         Vec::from_iter(drivers).join(", ") + "\n"
     }
 
-    /// Changes these settings in a file of the components.
+    /// Changes these settings in a file that Quorate has written.
     ///
     /// # Panics
     /// If the host has no components.
     pub fn edit_file(&mut self, node: &NodeName, path: &str, settings: &[&str]) {
-        let components = self.machine_mut(node).disk.components.as_mut();
-        let edited = &mut components.expect("a host with components").edited;
+        let disk = &mut self.machine_mut(node).disk;
+        let edited = match path.contains("quorate") {
+            true => &mut disk.maintenance.edited,
+            false => {
+                &mut disk
+                    .components
+                    .as_mut()
+                    .expect("a host with components")
+                    .edited
+            }
+        };
         edited.insert(
             path.to_owned(),
             settings.iter().map(ToString::to_string).collect(),
@@ -59,6 +68,8 @@ impl Effect for state::Components {
             }
         }
         let before = machine.disk.components.take();
+        let drivers_differ =
+            replaces.is_empty() && before.as_ref().is_some_and(|own| own.drivers_differ);
         let mut edited = before.map(|before| before.edited).unwrap_or_default();
         edited.retain(|path, _| !replaces.contains_key(path));
         if !replaces.is_empty() {
@@ -68,6 +79,7 @@ impl Effect for state::Components {
             bundle,
             differing: BTreeSet::new(),
             edited,
+            drivers_differ,
             configured_for: Some(runtime.kind.cgroup),
             configuration: runtime.digest(packages.as_ref()),
             packages: packages.map(|packages| {
@@ -82,6 +94,14 @@ impl Effect for state::Components {
             }),
         });
         machine.enable("containerd");
+        Ok(())
+    }
+}
+
+impl Effect for state::FilesReplaced {
+    fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
+        let edited = &mut world.machine_mut(node).disk.maintenance.edited;
+        edited.retain(|path, _| !self.files.contains_key(path));
         Ok(())
     }
 }

@@ -78,6 +78,7 @@ pub(super) fn etcd_manifest(
         files: BTreeMap::new(),
         encryption: None,
         added_mounts: Default::default(),
+        container: Default::default(),
         proxies: BTreeMap::new(),
     }
 }
@@ -105,6 +106,7 @@ pub(super) fn control_plane_manifests(
                 files: BTreeMap::new(),
                 encryption: None,
                 added_mounts: Default::default(),
+                container: Default::default(),
                 proxies: settings.proxies(peer),
             };
             if name == "kube-apiserver" {

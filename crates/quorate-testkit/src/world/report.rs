@@ -267,6 +267,7 @@ impl World {
             )
         };
         Seen::now(Some(ApiView {
+            calico_guesses_addresses: false,
             served_not_after: None,
             compatibility: kube
                 .filter(|kube| kube.foreign.has_true_etcd_tags)

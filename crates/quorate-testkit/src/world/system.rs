@@ -88,7 +88,7 @@ impl World {
     }
 
     /// For `set` in scripts: `nft=missing`, `lacks-modules=A,B`, `firewall=ufw`, `closed=PORT,PORT`, `address=fixed`, `flannel=ADDRESS`, `runtime=SOCKET`,
-    /// `containerd=VERSION`, `kube-vip=ADDRESS`.
+    /// `containerd=VERSION`, `kube-vip=ADDRESS`, `calico=ADDRESS`, `lost-at-boot=SETTING`, `cgroup-driver=other`.
     pub(crate) fn set_system(&mut self, node: &NodeName, key: &str, value: &str) {
         let items = value.split_terminator(',');
         match key {
@@ -128,6 +128,21 @@ impl World {
                 {
                     object.other_flannel_address = value.parse().ok();
                 }
+            }
+            "calico" => {
+                let clusters = self.clusters.values_mut();
+                for object in clusters.filter_map(|cluster| cluster.kube.nodes.get_mut(node)) {
+                    object.other_calico_address = value.parse().ok();
+                }
+            }
+            "lost-at-boot" => {
+                let lost = items.map(|name| format!("no file sets {name} at boot"));
+                self.machine_mut(node).disk.maintenance.lost_at_boot = lost.collect();
+            }
+            "cgroup-driver" => {
+                self.edit_file(node, "/etc/containerd/config.toml", &["SystemdCgroup"]);
+                let components = self.machine_mut(node).disk.components.as_mut();
+                components.expect("a host with components").drivers_differ = true;
             }
             _ => panic!("a host has no `{key}`"),
         }

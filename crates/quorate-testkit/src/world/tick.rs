@@ -435,6 +435,7 @@ impl World {
                 let networked = networked && !kube.foreign.has_lost_network;
                 let object = kube.nodes.entry(node.clone()).or_insert_with(|| Node {
                     other_flannel_address: None,
+                    other_calico_address: None,
                     ready: false,
                     reason: String::new(),
                     pressures: BTreeSet::new(),

@@ -176,6 +176,7 @@ fn verbs() -> Vec<(&'static str, World, Intent)> {
             .insert("10.0.0.77".parse().expect("an address"));
         let gone = quorate_plan::observation::Node {
             other_flannel_address: None,
+            other_calico_address: None,
             ready: false,
             reason: "Kubelet stopped posting node status.".into(),
             pressures: BTreeSet::new(),

@@ -493,14 +493,9 @@ fn swap_on_some_hosts() {
             }
         })
     };
-    for name in ["w-1", "cp-2"] {
-        let text = with_swap(&[name]);
-        let expected = format!("refused (unfit-host): {name}: expected no swap");
-        assert!(text.starts_with(&expected), "{text}");
+    for name in ["w-1", "cp-1", "cp-2", "lb-1"] {
+        assert_eq!(with_swap(&[name]), "planned\n");
     }
-    assert_eq!(with_swap(&["lb-1"]), "planned\n");
-    // The first control-plane node decides whether kubelets allow swap.
-    assert_eq!(with_swap(&["cp-1", "w-1"]), "planned\n");
 }
 
 #[test]

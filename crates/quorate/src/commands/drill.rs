@@ -217,6 +217,9 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
         newest.as_ref().map(|newest| &newest.summary),
         &file,
     ));
+    if let Some(line) = output::workloads(&seen, &victims) {
+        console.ask(line);
+    }
     if !is_disposable && arguments.cluster.is_none() {
         confirm(spec, console)?;
     }

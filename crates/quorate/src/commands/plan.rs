@@ -252,6 +252,9 @@ pub(super) fn say_notes(plan: &Plan, intent: &Intent, seen: &Observation, consol
     for warning in quorate_plan::planner::warnings(intent, seen, plan) {
         console.warn(warning);
     }
+    for notice in quorate_plan::assessment::notices(intent, seen) {
+        console.say(show::assessment::notice(&notice));
+    }
     if let Some(line) = show::plan::to_register(plan, &intent.spec)
         && !quorate_plan::assessment::is_behind_kube_vip(&intent.spec, seen)
     {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path};
 use quorate_base::escape;
 use quorate_plan::{
     Intent, Missing, NodeName, Observation, Quorum, Spec,
-    assessment::{Assessment, Health, Support, pending},
+    assessment::{Assessment, Health, Notice, Support, pending},
     control_plane::timers::EtcdTimers,
     observation::EtcdView,
     primitives::version::Version,
@@ -187,10 +187,15 @@ pub fn verdict(
             expiry.node,
         );
     }
-    for notice in &assessment.notices {
-        out += &format!("  notice: {}: {}\n", notice.on, escape::line(&notice.what));
+    for one in &assessment.notices {
+        out += &format!("  {}\n", notice(one));
     }
     out
+}
+
+/// The line for a notice.
+pub fn notice(notice: &Notice) -> String {
+    format!("notice: {}: {}", notice.on, escape::line(&notice.what))
 }
 
 /// etcd's timers, unless they were left at their defaults, and whether `tune` has anything to do.

@@ -18,6 +18,7 @@ pub mod leftovers;
 pub mod load;
 mod model;
 pub mod node_setup;
+pub mod owner_settings;
 pub mod packages;
 pub mod pages;
 pub mod programs;

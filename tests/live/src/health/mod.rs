@@ -51,6 +51,11 @@ pub const CHAINS: &[Chain] = &[Chain {
             run: |stage| stage.shared(Cluster::create, owner::edits),
         },
         Scenario {
+            name: "owner-settings",
+            about: "a setting in every configuration file and object stays through `apply` and `tune`, until the owner accepts its replacement",
+            run: |stage| stage.shared(Cluster::create, owner::settings),
+        },
+        Scenario {
             name: "owner-revokes",
             about: "admin.conf stays revoked through repairs, a backup and the replacement of the first node",
             run: |stage| stage.shared(Cluster::create, owner::revokes),

@@ -10,6 +10,7 @@ use crate::{
     create::bring_up::healthy,
     harness::{
         judge::reach_services,
+        owner_settings,
         stage::{Stage, said},
     },
 };
@@ -152,6 +153,63 @@ fn flags(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
         );
     }
     healthy(stage, &cluster.file, WITHIN).map(drop)
+}
+
+/// Runs the scenario `owner-settings`.
+pub fn settings(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let hosts = &cluster.hosts;
+    let mut added = owner_settings::add(hosts, &["cp-2", "w-1"])?;
+    owner_settings::await_restart(stage, hosts, "cp-2", &cluster.file);
+    owner_settings::lose_objects(hosts, &mut added)?;
+    for node in ["cp-2", "w-1"] {
+        hosts.run(
+            node,
+            "rm /usr/local/bin/kubectl; sysctl -qw net.ipv4.ip_forward=0",
+        )?;
+    }
+    hosts.run("cp-2", "systemctl stop quorate-keepalived quorate-lb")?;
+    run(stage, cluster, &["apply"])?;
+    let text = std::fs::read_to_string(&cluster.file)?;
+    std::fs::write(
+        &cluster.file,
+        text + "kubelet: { extraArgs: { v: 1 } }\nscheduler: { extraArgs: { v: 1 } }\n",
+    )?;
+    run(stage, cluster, &["tune"])?;
+    owner_settings::check(stage, hosts, &added);
+
+    let schedule = ["backup", "schedule", "--every", "6h"];
+    let refused = said(&stage.quorate(&[&schedule[..], &["--yes", "-f", &cluster.file]].concat())?);
+    stage.check(
+        "another schedule needs consent",
+        refused.contains("quorate-backup.timer (Documentation)"),
+    );
+    run(
+        stage,
+        cluster,
+        &[
+            "apply",
+            "--accept",
+            "file-edited=cp-2",
+            "--accept",
+            "file-edited=w-1",
+        ],
+    )?;
+    let is_archived = "! grep -r byowner /etc/quorate /etc/systemd/system && grep -r byowner /var/lib/quorate/aside/*/etc/quorate";
+    stage.check(
+        "they are archived and replaced",
+        hosts.holds("cp-2", is_archived),
+    );
+
+    hosts.run("w-1", &format!(
+        "sed -i 's/Cgroup = true/Cgroup = false/; t; s/Cgroup = false/Cgroup = true/' {CONFIG}; systemctl restart containerd"
+    ))?;
+    cluster.follow(
+        stage,
+        &["another cgroup driver"],
+        "apply --accept file-edited=w-1",
+    )?;
+    reach_services(stage, hosts, &["w-1"]);
+    Ok(())
 }
 
 /// Runs the scenario `owner-revokes`.

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use crate::harness::{
     bare::Bare,
     load::Load,
+    owner_settings,
     pages::{self, Reading},
     stage::{Stage, said, tail},
 };
@@ -34,6 +35,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "--out",
         &kubeconfig.display().to_string(),
     ])?;
+    let added = owner_settings::add(&hosts, &["cp-2", "w-1"])?;
+    owner_settings::await_restart(stage, &hosts, "cp-2", &file);
     name_version(stage, &file, NEW)?;
     let upgrade = ["upgrade", "--yes", "-f", &file];
 
@@ -128,6 +131,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "a manual change is kept",
         hosts.holds("cp-3", &format!("grep profiling=false {SCHEDULER}")),
     );
+    owner_settings::check(stage, &hosts, &added);
     upgraded(stage, &hosts, &NODES, &file)
 }
 

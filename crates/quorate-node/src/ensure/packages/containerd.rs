@@ -126,7 +126,7 @@ async fn of_the_vendor(manager: &Manager<'_>, vendor: &Repository) -> Result<Str
         None => Err(ActionError::because(
             format!("{} does not offer {VENDORS} 2.x", vendor.url),
             format!("it has {}", listed(&offered)),
-            "update the mirror in `components.containerd.repository`, check apt's pins, or install containerd 2 on this host yourself",
+            "update the mirror in `components.containerd.repository`, check apt's pins or dnf's exclusions, or install containerd 2 on this host yourself",
         )),
     }
 }

@@ -120,9 +120,13 @@ pub(super) fn refresh_all() -> Command {
     dnf(INSTALL_WITHIN).args(["--refresh", "makecache"])
 }
 
-/// Kubernetes' repository has the packages of all processors.
-pub(super) fn list(only: Option<&Repository>) -> Command {
-    dnf(INSTALL_WITHIN)
+/// Kubernetes' repository has the packages of all processors. Owners exclude those to hold them, and a containerd because they do not want it.
+pub(super) fn list(only: Option<&Repository>, names: &[&str]) -> Command {
+    let command = match names.iter().any(|name| name.starts_with("containerd")) {
+        true => with_exclusions(),
+        false => dnf(INSTALL_WITHIN),
+    };
+    command
         .args(only.map(|repository| format!("--repo={}", repository.id)))
         .args(["--quiet", "repoquery"])
         .arg(format!("--arch={}", std::env::consts::ARCH))
@@ -130,10 +134,15 @@ pub(super) fn list(only: Option<&Repository>) -> Command {
 }
 
 /// The owner's exclusions apply, and Quorate's own do not.
-pub(super) fn updates(names: &[&str]) -> Command {
+fn with_exclusions() -> Command {
     Command::new("dnf", INSTALL_WITHIN)
-        .args(["--assumeyes", "--setopt=exit_on_lock=True", "--refresh"])
+        .args(["--assumeyes", "--setopt=exit_on_lock=True"])
         .arg(format!("--disableexcludes={KUBERNETES}"))
+}
+
+pub(super) fn updates(names: &[&str]) -> Command {
+    with_exclusions()
+        .arg("--refresh")
         .args(["--quiet", "repoquery", "--upgrades", "--latest-limit=1"])
         .arg(format!("--arch={}", std::env::consts::ARCH))
         .args(LINES)
@@ -188,4 +197,15 @@ pub(super) async fn install(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excluded_containerd_is_not_offered() {
+        let ignores = |name| format!("{:?}", list(None, &[name])).contains("disableexcludes=all");
+        assert!(ignores("kubelet") && !ignores("containerd.io"));
+    }
 }

@@ -13,6 +13,7 @@ use crate::{
     ensure::Work,
     error::ActionError,
     facts,
+    runtime::own_files,
     system::{command::CommandError, durable},
 };
 
@@ -127,9 +128,19 @@ impl<'a> Manager<'a> {
             Format::Deb => apt::source(repository),
             Format::Rpm => dnf::source(repository),
         };
-        let text = format!("# Written by Quorate; changes are overwritten.\n{source}");
-        let file = paths.at(self.format.source_file(repository.id));
-        durable::write_if_different(&file, text.as_bytes(), 0o644)?;
+        let text = format!(
+            "# Written by Quorate, which stops updating this file if you edit it.\n{source}"
+        );
+        let file = self.format.source_file(repository.id);
+        if own_files::is_in_the_way(paths, file.as_ref(), &text)? {
+            return Err(quorate_plan::Refusal::FileEdited {
+                node: self.work.node.clone(),
+                why: format!("it needs the repository {}", repository.url),
+                files: file,
+            }
+            .into());
+        }
+        own_files::write(paths, file, &text, 0o644)?;
         Ok(())
     }
 
@@ -173,7 +184,7 @@ impl<'a> Manager<'a> {
     ) -> Result<BTreeMap<String, Vec<String>>, ActionError> {
         let list = match self.format {
             Format::Deb => apt::list(only),
-            Format::Rpm => dnf::list(only),
+            Format::Rpm => dnf::list(only, names),
         };
         Ok(versions(&self.runner.run(list.args(names)).await?))
     }

@@ -179,7 +179,7 @@ pub(super) fn rocky(install: &str) -> Machine {
     let rpms = machine.paths.at("/rpms").display().to_string();
     let dnf = format!(
         "three() {{ for name in kubeadm kubectl kubelet; do echo \"$name|1.35.4-150500.1.1\"; done; }}\n\
-         case \"$*\" in *kubernetes*repoquery*) three;; *containerd*repoquery*) echo 'containerd.io|2.2.1-1.el9';;\n\
+         case \"$*\" in *repo=quorate-containerd*repoquery*) echo 'containerd.io|2.2.1-1.el9';; *repo=quorate-kubernetes*repoquery*) three;;\n\
          *' install '*) {install} >{rpms};; esac\n"
     );
     program(&machine, "/bin/dnf", &dnf);

@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 
 use quorate_plan::control_plane::settings::Component;
 
-use super::HEALTHY_WITHIN;
 use crate::{
-    ensure::{Work, kubelet},
+    ensure::{Work, kubelet, static_pods::HEALTHY_WITHIN},
     error::ActionError,
+    facts::broken_files::KUBELET_FLAGS as FLAGS,
     system::{
         durable::{self, FileError},
         paths::Paths,
     },
 };
-
-pub(super) const FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
 const ASSIGNMENT: &str = "KUBELET_KUBEADM_ARGS=\"";
 

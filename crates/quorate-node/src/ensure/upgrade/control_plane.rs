@@ -1,40 +1,26 @@
 //! Replaces the static pods of a control-plane node, and puts the previous ones back if they do not become healthy. etcd's data is never touched.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    time::Duration,
-};
+use std::path::Path;
 
 use quorate_plan::{
-    Permit,
-    derived::dry_run::FILES,
-    observation::{StaticPod, UpgradePart},
-    primitives::version::Version,
-    state,
+    Permit, control_plane::settings::API_SERVER, derived::dry_run::FILES, observation::UpgradePart,
+    primitives::version::Version, state,
 };
-use tokio::net::TcpStream;
 
-use super::{HEALTHY_WITHIN, Staged, images::get_images, merge, previous::Previous, supersedes};
+use super::{HEALTHY_WITHIN, Staged, images::get_images, merge, part, supersedes};
 use crate::{
-    ensure::{ANSWER_WITHIN, Act, Work, api_server, apiserver, own_api, required},
+    ensure::{
+        ANSWER_WITHIN, Act, Work, own_api, required,
+        static_pods::{self, Manifests},
+    },
     error::ActionError,
     facts,
     kubernetes::{clients, yaml},
-    runtime::containers,
     system::{
         durable::{self, FileError},
         shown,
     },
 };
-
-const API_SERVER: &str = "kube-apiserver";
-
-/// The pause between two checks of starting pods. Each check starts several programs, which compete with the pods for processors.
-const HEALTH_POLL: Duration = Duration::from_millis(400);
-
-/// The texts of manifests, by component.
-type Manifests = BTreeMap<&'static str, String>;
 
 impl Act for state::ControlPlaneUpgraded {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
@@ -47,18 +33,24 @@ impl Act for state::ControlPlaneUpgraded {
         get_images(work, &staged).await?;
         let (mut old, mut new) = (Manifests::new(), Manifests::new());
         for name in FILES {
-            new.insert(name, upgraded(&staged, name, &paths.manifest(name))?);
+            new.insert(
+                name.to_owned(),
+                upgraded(&staged, name, &paths.manifest(name))?,
+            );
         }
-        let previous = Previous::keep(
+        let previous = part::begin(
             paths,
             UpgradePart::ControlPlane,
             &FILES.map(|name| paths.manifest(name)),
         )?;
         for name in FILES {
-            old.insert(name, read(&previous.copy_of(&paths.manifest(name)))?);
+            old.insert(
+                name.to_owned(),
+                read(&previous.copy_of(&paths.manifest(name)))?,
+            );
         }
-        let Err(error) = switch(self, work, &new).await else {
-            return Ok(previous.settle(true)?);
+        let Err(error) = switch(work, &new).await else {
+            return part::settle(paths, true);
         };
         work.progress
             .say("the new version is not healthy: rolling back");
@@ -68,11 +60,11 @@ impl Act for state::ControlPlaneUpgraded {
             !may_downgrade_etcd(work, version(&old["etcd"]), Version::parse(&status.version))
         });
         if keeps_etcd {
-            old.insert("etcd", new["etcd"].clone());
+            old.insert("etcd".to_owned(), new["etcd"].clone());
         }
-        let outcome = match switch(self, work, &old).await {
+        let outcome = match switch(work, &old).await {
             Ok(()) => {
-                previous.settle(keeps_etcd)?;
+                part::settle(paths, keeps_etcd)?;
                 "it was rolled back, and the previous version is healthy".to_owned()
             }
             Err(again) if !self.votes => format!(
@@ -82,7 +74,7 @@ impl Act for state::ControlPlaneUpgraded {
             Err(again) => {
                 let has_lost_etcd = etcd.status(ANSWER_WITHIN).await.is_err();
                 if has_lost_etcd {
-                    previous.lose_etcd()?;
+                    part::lose_etcd(paths)?;
                 }
                 let node = work.node;
                 let is_last =
@@ -143,41 +135,12 @@ fn may_downgrade_etcd(work: &Work<'_>, old: Option<Version>, new: Option<Version
     minor(old) == minor(new) || views.any(|view| minor(Version::parse(&view.version)) == minor(old))
 }
 
-/// Writes the manifests, and waits until their pods are healthy. The API server stops first, so that it sends its clients away before its etcd restarts.
-async fn switch(
-    state: &state::ControlPlaneUpgraded,
-    work: &Work<'_>,
-    manifests: &Manifests,
-) -> Result<(), ActionError> {
-    let mut replaced = BTreeSet::new();
-    for name in [API_SERVER]
-        .into_iter()
-        .chain(FILES.into_iter().filter(|name| *name != API_SERVER))
-    {
-        let file = work.paths.manifest(name);
-        if read(&file)? == manifests[name] {
-            continue;
-        }
-        replaced.extend(containers::of_pod(work.tools, &format!("{name}-{}", work.node)).await?);
-        if name == API_SERVER {
-            api_server::stop(work).await?;
-        }
-        durable::write(&file, manifests[name].as_bytes(), 0o600)?;
-        if name == API_SERVER {
-            work.wait_for("the API server to stop", HEALTHY_WITHIN, || async {
-                match TcpStream::connect(apiserver(&state.node)).await {
-                    Ok(_) => have_ended(work, &replaced).await,
-                    Err(_) => Ok(()),
-                }
-            })
-            .await?;
-        }
-    }
-    let wanted = version(&manifests[API_SERVER]);
-    let api = own_api(work)?;
-    work.wait_every(HEALTH_POLL, "the control plane", HEALTHY_WITHIN, || async {
-        have_ended(work, &replaced).await?;
-        is_healthy(work).await?;
+/// Replaces the pods, and waits until the API server reports the version of its manifest.
+async fn switch(work: &Work<'_>, manifests: &Manifests) -> Result<(), ActionError> {
+    Box::pin(static_pods::switch(work, manifests)).await?;
+    let (api, wanted) = (own_api(work)?, version(&manifests[API_SERVER]));
+    work.wait_for("the control plane", HEALTHY_WITHIN, || async {
+        static_pods::are_healthy(work).await?;
         let served = api
             .get("/version", ANSWER_WITHIN)
             .await
@@ -188,38 +151,4 @@ async fn switch(
         }
     })
     .await
-}
-
-/// Checks that all static pods run, that etcd reaches a quorum, and that the API server is ready.
-pub(super) async fn is_healthy(work: &Work<'_>) -> Result<(), String> {
-    let pods = facts::static_pods(work.paths, work.tools).await;
-    for (name, pod) in pods.get().map_err(|missing| missing.to_string())? {
-        if let StaticPod::Failing { error } | StaticPod::NotStarted { error } = pod {
-            return Err(format!("{name}: {error}"));
-        }
-    }
-    clients::etcd(work.paths, clients::LOCAL_ETCD)
-        .map_err(|error| shown::chain(&error))?
-        .members(true, ANSWER_WITHIN)
-        .await
-        .map_err(|error| format!("etcd: {}", shown::chain(&error)))?;
-    let readyz = own_api(work)
-        .map_err(|error| shown::chain(&error))?
-        .readyz(ANSWER_WITHIN)
-        .await
-        .map_err(|error| shown::chain(&error))?;
-    match readyz.is_ready() {
-        true => Ok(()),
-        false => Err("the API server is not ready".to_owned()),
-    }
-}
-
-async fn have_ended(work: &Work<'_>, containers: &BTreeSet<String>) -> Result<(), String> {
-    let running = containers::running(work.tools)
-        .await
-        .map_err(|error| shown::chain(&error))?;
-    match running.is_disjoint(containers) {
-        true => Ok(()),
-        false => Err("the replaced pods are still stopping".to_owned()),
-    }
 }

@@ -8,10 +8,14 @@ use quorate_plan::{
     spec::Packages, state,
 };
 
-use super::{HEALTHY_WITHIN, Staged, not_staged, previous::Previous, runtime, static_pods};
+use super::{HEALTHY_WITHIN, Staged, not_staged, part, runtime, takeover};
 use crate::{
-    ensure::{Act, Work, components, drained::is_ready, kubelet, own_node, packages, required},
+    ensure::{
+        Act, Work, components, drained::is_ready, kubelet, own_node, packages, previous::Previous,
+        required,
+    },
     error::ActionError,
+    facts::broken_files::KUBELET_FLAGS as FLAGS,
     programs::bundle::{Manifest, Role},
     runtime::edited,
     system::{
@@ -21,9 +25,6 @@ use crate::{
         shown,
     },
 };
-
-/// The flags that kubeadm has given to the kubelet.
-const FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
 impl Act for state::KubeletUpgraded {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
@@ -58,12 +59,12 @@ impl Act for state::KubeletUpgraded {
             _ => permit,
         };
         if let Some(target) = Version::parse(&self.version).filter(|_| self.votes) {
-            Box::pin(static_pods::send_clients_away(work, target)).await?;
+            Box::pin(takeover::send_clients_away(work, target)).await?;
         }
         edited::record_unchanged(work.paths)?;
-        let previous = Previous::keep(work.paths, UpgradePart::Kubelet, &files)?;
+        let previous = part::begin(work.paths, UpgradePart::Kubelet, &files)?;
         let Err(error) = Box::pin(replace(self, work, &staged, &previous, permit)).await else {
-            return Ok(previous.settle(true)?);
+            return part::settle(work.paths, true);
         };
         work.progress
             .say("the new version is not healthy: rolling back");
@@ -72,12 +73,15 @@ impl Act for state::KubeletUpgraded {
             if containerd.is_some() {
                 work.systemctl(&["restart", "containerd.service"]).await?;
             }
-            restart(work, |reported| reported != Version::parse(&self.version)).await?;
+            restart(work, &staged, |reported| {
+                reported != Version::parse(&self.version)
+            })
+            .await?;
             kubelet::reports_again(work).await
         };
         let outcome = match is_back.await {
             Ok(()) => {
-                previous.settle(false)?;
+                part::settle(work.paths, false)?;
                 "it was rolled back, and the node stays drained; `journalctl -u kubelet -u containerd` on it shows more".to_owned()
             }
             Err(again) => format!("the rollback failed too: {}", shown::chain(&again)),
@@ -125,7 +129,7 @@ async fn replace(
         }
         None => {}
     }
-    restart(work, |reported| reported == Some(target)).await?;
+    restart(work, staged, |reported| reported == Some(target)).await?;
     match staged.old_containerd {
         Some(_) => Box::pin(runtime::works(work, staged)).await,
         None => Ok(()),
@@ -173,9 +177,10 @@ fn copy_programs(
     Ok(())
 }
 
-/// Restarts the kubelet, and waits until the node is Ready with an expected version, and its control plane is healthy.
+/// Restarts the kubelet, and waits until the node is Ready with an expected version, and its static pods are healthy.
 async fn restart(
     work: &Work<'_>,
+    staged: &Staged,
     is_expected: impl Fn(Option<Version>) -> bool,
 ) -> Result<(), ActionError> {
     kubelet::restart(work, HEALTHY_WITHIN).await?;
@@ -191,10 +196,7 @@ async fn restart(
         }
     })
     .await?;
-    match work.claim.intent.spec.control_plane.contains_key(work.node) {
-        true => Box::pin(static_pods::await_taken_over(work)).await,
-        false => Ok(()),
-    }
+    Box::pin(takeover::await_pods(work, &staged.static_pods)).await
 }
 
 /// The word in kubeadm's flags that the upgrade removes, as `kubeadm upgrade` does.

@@ -8,13 +8,13 @@ mod control_plane;
 mod images;
 mod kubelet;
 pub(super) mod merge;
-mod previous;
+mod part;
 mod runtime;
 mod staged;
-mod static_pods;
+mod takeover;
 mod unpacked;
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 use quorate_plan::{
@@ -24,16 +24,13 @@ use quorate_plan::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Act, TOOL_WITHIN, Work};
+use super::{Act, TOOL_WITHIN, Work, static_pods::HEALTHY_WITHIN};
 use crate::{
     error::ActionError,
     facts::{self, Installed, maintenance::UPGRADE},
     runtime::containers::ctr,
     system::{durable, paths::Paths, removal},
 };
-
-/// Time for a replaced part to become healthy. It is that of the startup probes in kubeadm's manifests.
-const HEALTHY_WITHIN: Duration = Duration::from_secs(240);
 
 /// What was prepared. It stays on the host, because manifests may contain secrets.
 #[derive(Default, Serialize, Deserialize)]
@@ -60,6 +57,9 @@ struct Staged {
     /// Images that it can pull, one of each registry. Its successor has to pull them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     samples: Vec<String>,
+    /// The names of the owner's static pods that run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    static_pods: Vec<String>,
 }
 
 impl Staged {

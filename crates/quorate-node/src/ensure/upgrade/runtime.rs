@@ -14,18 +14,14 @@ use super::{
     Staged,
     checks::{self, Findings},
     kubelet::replace_in_place,
-    previous::Previous,
 };
 use crate::{
-    ensure::{TOOL_WITHIN, Work, own_node, packages},
+    ensure::{TOOL_WITHIN, Work, own_node, packages, previous::Previous},
     error::ActionError,
     facts::{CONTAINERD, list_images},
     images::pull,
     runtime::{containerd::CONTAINERD_CONFIG, migration, open_files, sandbox},
-    system::{
-        command::{Command, SEARCH},
-        durable, shown,
-    },
+    system::{command::SEARCH, durable, shown},
 };
 
 const PROGRAMS: [&str; 3] = ["containerd", "containerd-shim-runc-v2", "ctr"];
@@ -81,10 +77,7 @@ pub(super) async fn stage(
 }
 
 async fn check_settings(work: &Work<'_>, found: &mut Findings) {
-    let dump = Command::new("containerd", TOOL_WITHIN).args(["config", "dump"]);
-    // Its errors quote the file, which may contain passwords.
-    let dump = work.tools.run(dump).await.and_then(|output| output.text());
-    match dump.ok().and_then(|dump| migration::check(work.paths, &dump)) {
+    match migration::look(work.paths, work.tools).await {
         Some(losses) => {
             found.blockers.extend(losses.certain);
             found.risks.extend(losses.possible);
@@ -111,10 +104,11 @@ pub(super) async fn works(work: &Work<'_>, staged: &Staged) -> Result<(), Action
     Ok(())
 }
 
-/// What a rollback puts back.
+/// What a rollback puts back. The vendor's package of containerd contains runc.
 pub(super) fn files(work: &Work<'_>, folder: &Path) -> Vec<PathBuf> {
     PROGRAMS
         .iter()
+        .chain(&["runc"])
         .map(|name| work.paths.at(folder).join(name))
         .chain([work.paths.at(CONTAINERD_CONFIG)])
         .collect()

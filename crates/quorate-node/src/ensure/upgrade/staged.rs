@@ -15,7 +15,7 @@ use super::{
     checks::{self, Findings},
     configuration, folder,
     images::get_images,
-    kubelet, new_program, runtime, supersedes,
+    kubelet, new_program, runtime, supersedes, takeover,
 };
 use crate::{
     ensure::{Act, Work, components, node_api, own_node, packages},
@@ -53,6 +53,7 @@ impl Act for state::UpgradeStaged {
         // Otherwise the kernel would write the new programs later, and stall etcd while another member is stopped.
         crate::ensure::sync::file_system(paths, "/var/lib").await?;
         checks::kubelet(work, &command_line[1..], target, &mut found).await?;
+        staged.static_pods = Box::pin(takeover::check(work, target, &mut found)).await?;
         found.attempt(components::same_source(
             installed.as_ref(),
             intent.spec.packages.as_ref(),

@@ -5,10 +5,10 @@ use std::{
     path::Path,
 };
 
+use quorate_plan::control_plane::manifest;
 use quorate_plan::{
     control_plane::{
         encryption::{self, Encryption},
-        manifest,
         settings::SECRET_FILES,
     },
     derived::dry_run::FILES,
@@ -121,6 +121,7 @@ impl Pod {
             files: BTreeMap::new(),
             encryption: None,
             added_mounts: Default::default(),
+            container: Default::default(),
             proxies: BTreeMap::new(),
         }
     }
@@ -166,6 +167,7 @@ impl Pod {
                     rules: Vec::new(),
                 })
             });
+        let more = more_settings(&container.env, &container.resources);
         let variables = container.env.into_iter();
         let proxies = variables.filter(|one| proxies::NAMES.contains(&one.name.as_str()));
         let proxies = proxies.map(|one| {
@@ -184,9 +186,47 @@ impl Pod {
             files,
             encryption,
             added_mounts,
+            container: more,
             proxies: proxies.filter(|(_, value)| !value.is_empty()).collect(),
         })
     }
+}
+
+/// How the names of variables begin that hold no secret.
+const TUNING: [&str; 8] = [
+    "GOMEMLIMIT",
+    "GOGC",
+    "GOMAXPROCS",
+    "GODEBUG",
+    "HTTP2_",
+    "KUBE_FEATURE_",
+    "KUBE_WATCH",
+    "TZ",
+];
+
+fn more_settings(variables: &[Variable], resources: &serde_json::Value) -> manifest::Container {
+    let variable = |one: &Variable| {
+        let is_read =
+            TUNING.iter().any(|begin| one.name.starts_with(begin)) && !one.value.is_empty();
+        (
+            one.name.clone(),
+            if is_read { &one.value } else { secrets::HIDDEN }.to_owned(),
+        )
+    };
+    let mut found = manifest::Container::default();
+    let own = variables
+        .iter()
+        .filter(|one| !proxies::NAMES.contains(&one.name.as_str()));
+    found.variables.extend(own.map(variable));
+    for kind in ["requests", "limits"] {
+        for (name, amount) in resources[kind].as_object().into_iter().flatten() {
+            let amount = amount
+                .as_str()
+                .map_or_else(|| amount.to_string(), str::to_owned);
+            found.resources.insert(format!("{kind}.{name}"), amount);
+        }
+    }
+    found
 }
 
 #[derive(Deserialize)]
@@ -227,6 +267,8 @@ struct Container {
     args: Vec<String>,
     #[serde(default)]
     env: Vec<Variable>,
+    #[serde(default)]
+    resources: serde_json::Value,
     #[serde(default)]
     volume_mounts: Vec<Mount>,
 }

@@ -93,6 +93,7 @@ mod tests {
             files: BTreeMap::new(),
             encryption: None,
             added_mounts: Default::default(),
+            container: Default::default(),
             proxies: BTreeMap::new(),
         };
         let (manifests, given) = ([(API_SERVER.to_owned(), manifest)], Component::default());

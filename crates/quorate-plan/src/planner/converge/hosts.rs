@@ -227,7 +227,7 @@ impl Convergence<'_> {
         let facts = self.seen.host(node).ok();
         let replaces = facts
             .filter(|_| self.intent.accepts(RefusalCode::FileEdited, node))
-            .map(|facts| edited::files(self.spec, facts));
+            .map(|facts| edited::of_components(self.spec, facts));
         state::Components {
             bundle: self.intent.bundle.id.clone(),
             runtime: self.runtime(node),

@@ -1,9 +1,10 @@
-//! Replaces static pod manifests, and waits until the kubelet has replaced their pods by healthy ones.
+//! The one way to replace the static pods of the control plane. Start at [`switch`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::Mutex,
+    time::Duration,
 };
 
 use quorate_plan::{
@@ -11,15 +12,26 @@ use quorate_plan::{
 };
 use tokio::net::TcpStream;
 
-use super::{HEALTHY_WITHIN, Texts, read};
+use super::{ANSWER_WITHIN, Work, api_server, own_api};
 use crate::{
-    ensure::{ANSWER_WITHIN, Work, api_server, own_api},
     error::ActionError,
     facts::{self, maintenance::RESTARTING},
     kubernetes::clients,
     runtime::containers,
-    system::{durable, shown},
+    system::{
+        durable::{self, FileError},
+        shown,
+    },
 };
+
+/// Time for a replaced component to become healthy. It is that of the startup probes in kubeadm's manifests.
+pub(super) const HEALTHY_WITHIN: Duration = Duration::from_secs(240);
+
+/// The pause between two checks of a starting pod. Each check starts several programs, which compete with the pod for processors.
+const HEALTH_POLL: Duration = Duration::from_millis(400);
+
+/// The texts of manifests, by component.
+pub(super) type Manifests = BTreeMap<String, String>;
 
 /// A component that needs this many starts, although those that it depends on are healthy, will not become healthy.
 const STARTS_MAX: usize = 3;
@@ -28,7 +40,8 @@ const STARTS_MAX: usize = 3;
 /// next node could be stopped while the old etcd still runs here, and is about to stop too.
 type Replaced = BTreeMap<String, (String, BTreeSet<String>)>;
 
-pub(super) async fn switch(work: &Work<'_>, texts: &Texts) -> Result<(), ActionError> {
+/// Writes the manifests, and waits until the kubelet has replaced their pods by healthy ones.
+pub(super) async fn switch(work: &Work<'_>, texts: &Manifests) -> Result<(), ActionError> {
     let record = work.paths.state(RESTARTING);
     let mut replaced: Replaced = durable::read_json(&record)?.unwrap_or_default();
     let (mut changes, mut restarts) = (BTreeMap::new(), BTreeSet::new());
@@ -54,13 +67,22 @@ pub(super) async fn switch(work: &Work<'_>, texts: &Texts) -> Result<(), ActionE
     if restarts_etcd || restarts.contains(API_SERVER) {
         api_server::stop(work).await?;
     }
+    let restarts_api = restarts.contains(API_SERVER);
+    if let Some(new) = changes.remove(API_SERVER) {
+        durable::write(&work.paths.manifest(API_SERVER), new.as_bytes(), 0o600)?;
+    }
+    // Its watches would keep etcd from stopping for 30 s.
+    let address = clients::apiserver_address(work.seen.host(work.node)?.manifests.get()?);
+    if let Some(address) = address.filter(|_| restarts_api && restarts_etcd) {
+        wait_until_closed(work, "the API server", address, &replaced[API_SERVER].1).await?;
+    }
     for (pod, new) in changes {
         durable::write(&work.paths.manifest(pod), new.as_bytes(), 0o600)?;
     }
-    if restarts_etcd {
+    if restarts_etcd && !restarts_api {
         let address = ([127, 0, 0, 1], 2379).into();
         wait_until_closed(work, "etcd", address, &replaced["etcd"].1).await?;
-        // Its watches would keep etcd from stopping for 30 s. The kubelet starts it again.
+        // The kubelet starts it again, with the same manifest.
         api_server::end(work).await?;
     }
     // Each component exits while those before it are down.
@@ -84,28 +106,47 @@ async fn wait_until_healthy(
     let before = containers::created(work.tools, pod, work.node).await?;
     // The containers since then, and the last error. That of the newest container is not in its log yet.
     let starts = Mutex::new((BTreeSet::new(), String::new()));
-    work.wait_for(&format!("{pod} to restart"), HEALTHY_WITHIN, || async {
-        if !running(work, pod).await.map_err(chain)?.is_disjoint(old) {
-            return Err("the kubelet has not replaced it yet".to_owned());
-        }
-        let Err(error) = health(work, pod).await else {
-            return Ok(Ok(()));
-        };
-        let created = containers::created(work.tools, pod, work.node).await;
-        let created = created.map_err(|error| shown::chain(&error))?;
-        let (ids, last) = &mut *starts.lock().expect("no holder of the lock panics");
-        ids.extend(&created - &before);
-        if ids.len() >= STARTS_MAX {
-            return Ok(Err(ActionError::because(
-                format!("{pod} exits after each start"),
-                last,
-                "its logs are in /var/log/pods on this host",
-            )));
-        }
-        last.clone_from(&error);
-        Err(error)
-    })
+    work.wait_every(
+        HEALTH_POLL,
+        &format!("{pod} to restart"),
+        HEALTHY_WITHIN,
+        || async {
+            if !running(work, pod).await.map_err(chain)?.is_disjoint(old) {
+                return Err("the kubelet has not replaced it yet".to_owned());
+            }
+            let Err(error) = health(work, pod).await else {
+                return Ok(Ok(()));
+            };
+            let created = containers::created(work.tools, pod, work.node).await;
+            let created = created.map_err(|error| shown::chain(&error))?;
+            let (ids, last) = &mut *starts.lock().expect("no holder of the lock panics");
+            ids.extend(&created - &before);
+            if ids.len() >= STARTS_MAX {
+                return Ok(Err(ActionError::because(
+                    format!("{pod} exits after each start"),
+                    last,
+                    "its logs are in /var/log/pods on this host",
+                )));
+            }
+            last.clone_from(&error);
+            Err(error)
+        },
+    )
     .await?
+}
+
+/// Checks that all static pods run, that etcd reaches a quorum, and that the API server is ready.
+pub(super) async fn are_healthy(work: &Work<'_>) -> Result<(), String> {
+    for pod in FILES {
+        let named = |error| format!("{pod}: {error}");
+        health(work, pod).await.map_err(named)?;
+    }
+    Ok(())
+}
+
+pub(super) fn read(work: &Work<'_>, pod: &str) -> Result<String, FileError> {
+    let file = work.paths.manifest(pod);
+    durable::read_text(&file)?.ok_or_else(|| FileError::senseless(&file, "it is missing"))
 }
 
 /// Fails with the component's last error.
@@ -140,7 +181,7 @@ async fn wait_until_closed(
     address: SocketAddr,
     old: &BTreeSet<String>,
 ) -> Result<(), ActionError> {
-    work.wait(&format!("{name} to stop"), || async {
+    work.wait_for(&format!("{name} to stop"), HEALTHY_WITHIN, || async {
         let running = containers::running(work.tools)
             .await
             .map_err(|error| shown::chain(&error))?;

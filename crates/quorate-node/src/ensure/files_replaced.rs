@@ -1,0 +1,68 @@
+//! Archives edited files of Quorate's units and of package repositories, and puts Quorate's own into effect.
+
+use quorate_plan::{Permit, state};
+
+use super::{Act, Work, backups_scheduled, guarded, shared_address};
+use crate::{
+    error::ActionError, facts::broken_files::GUARD, network::shared_address::BALANCER_UNIT,
+    runtime::own_files,
+};
+
+impl Act for state::FilesReplaced {
+    async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
+        let (paths, facts) = (work.paths, work.seen.host(work.node)?);
+        shared_address::adopt_edited(paths)?;
+        for path in self.files.keys() {
+            if own_files::is_edited(paths, path.as_ref())?
+                && let Some(place) = own_files::replace(paths, path)?
+            {
+                work.progress
+                    .say(format!("{path} is archived in {}", place.display()));
+            }
+        }
+        // An earlier release has recorded no text to go back to, so each file is also generated again.
+        let has = |word: &str| self.files.keys().any(|path| path.contains(word));
+        if has(GUARD) {
+            guarded::install(work).await?;
+        }
+        if let Some(own) = facts
+            .backups
+            .get()?
+            .as_ref()
+            .filter(|_| has("quorate-backup"))
+            && !own.binary.is_empty()
+        {
+            backups_scheduled::write_units(paths, &own.schedule, &own.binary)?;
+        }
+        work.systemctl(&["daemon-reload"]).await?;
+        if let Some(own) = facts
+            .balancer
+            .get()?
+            .as_ref()
+            .filter(|_| has(BALANCER_UNIT))
+        {
+            let binary = work
+                .claim
+                .intent
+                .binary_for(work.node, work.seen)
+                .to_owned();
+            let is_same = binary == own.binary;
+            Box::pin(
+                state::LoadBalancer {
+                    listen: own.listen,
+                    binary,
+                }
+                .act(work, None),
+            )
+            .await?;
+            // With another binary it has just been restarted.
+            if is_same {
+                work.systemctl(&["restart", BALANCER_UNIT]).await?;
+            }
+        }
+        if has("/etc/quorate/") || has("keepalived") || has("shared-address") {
+            shared_address::reload(work).await?;
+        }
+        Ok(())
+    }
+}
