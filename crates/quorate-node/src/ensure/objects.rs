@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{ANSWER_WITHIN, Work};
 use crate::{
     error::ActionError,
-    facts::object_path,
+    facts::{list, object_path},
     kubernetes::{clients::present, kubeadm::Kubeadm},
     system::durable,
 };
@@ -59,9 +59,9 @@ pub(super) async fn keeping(
     phases: impl Future<Output = Result<(), ActionError>>,
 ) -> Result<(), ActionError> {
     let mut before = BTreeMap::new();
-    for object in Owner::Kubeadm
-        .objects()
-        .iter()
+    for object in [Owner::Kubeadm, Owner::KubeletClient]
+        .into_iter()
+        .flat_map(Owner::objects)
         .filter(|object| Some(**object) != replaced)
     {
         let stored = present(client.get(&object_path(object), ANSWER_WITHIN).await);
@@ -94,7 +94,16 @@ fn content(mut stored: Value) -> Value {
         kind if kind.ends_with("Binding") => "subjects",
         _ => "rules",
     };
-    patch[name] = stored[name].take();
+    let is_changed_by_others = |entry: &Value| {
+        entry["manager"] != "kubeadm" && !entry["fieldsV1"][format!("f:{name}")].is_null()
+    };
+    // A rule that only kubeadm has written may change with its version.
+    if name == "data"
+        || stored[name].is_null()
+        || list(&stored["metadata"]["managedFields"]).any(is_changed_by_others)
+    {
+        patch[name] = stored[name].take();
+    }
     patch
 }
 
@@ -103,6 +112,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_rules_that_others_have_changed_are_kept() {
+        for (manager, is_kept) in [("kubeadm", false), ("kubectl-edit", true)] {
+            let managed = json!([{ "manager": manager, "fieldsV1": { "f:rules": {} } }]);
+            let patch = content(
+                json!({ "kind": "Role", "metadata": { "managedFields": managed }, "rules": [1] }),
+            );
+            assert_eq!(patch.get("rules").is_some(), is_kept);
+        }
+    }
 
     #[test]
     fn a_binding_without_subjects_stays_without() {

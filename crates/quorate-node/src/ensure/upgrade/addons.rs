@@ -12,7 +12,7 @@ use crate::{
     ensure::{
         ANSWER_WITHIN, Act, TOOL_WITHIN, Work,
         cluster_config::{PROXY_PODS, local_kubeconfig},
-        config_map, note, own_api,
+        config_map, note, objects, own_api,
         registered::record_runtime,
     },
     error::ActionError,
@@ -49,20 +49,20 @@ impl Act for state::AddonsUpgraded {
                 "apiVersion: kubeadm.k8s.io/v1beta4\nkind: UpgradeConfiguration\napply: {{ kubernetesVersion: v{} }}\n",
                 self.version
             );
-            Kubeadm::with_configuration(
+            let kubeadm = Kubeadm::with_configuration(
                 work.paths,
                 work.tools,
                 &new_program(work, "kubeadm"),
                 &config,
-            )?
-            .run(&[
-                "upgrade",
-                "apply",
-                "phase",
-                "bootstrap-token",
-                &format!("--kubeconfig={}", kubeconfig.path().display()),
-            ])
-            .await?;
+            )?;
+            let flag = format!("--kubeconfig={}", kubeconfig.path().display());
+            let phase = async {
+                Ok(kubeadm
+                    .run(&["upgrade", "apply", "phase", "bootstrap-token", &flag])
+                    .await
+                    .map(drop)?)
+            };
+            Box::pin(objects::keeping(work, &client, None, phase)).await?;
         }
 
         for (name, path) in ADDONS {
