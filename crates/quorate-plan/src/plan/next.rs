@@ -9,8 +9,8 @@ use crate::{
     observation::Observation,
     plan::{Plan, PlanChange, Planning, Stage, Waiting, lint, urgent},
     refusal::Refusal,
-    state::Status,
-    step::Step,
+    state::{HostState, Status},
+    step::{Ensure, Step},
 };
 
 /// The stage to execute now.
@@ -111,6 +111,13 @@ fn adds_voter(plan: &Plan) -> bool {
     changes.any(|change| matches!(change, Some(Change::AddVoter { .. })))
 }
 
+/// Whether a plan ends with the last stage of a join, as an urgent one does, and that stage is done.
+fn has_finished_join(plan: &Plan, reached: impl Fn(&Step) -> bool) -> bool {
+    let guards = |step: &Step| matches!(step.ensure, Ensure::Host(HostState::Guarded(_)));
+    let last = plan.stages.last().map(|stage| &stage.steps);
+    last.is_some_and(|steps| steps.iter().any(guards) && steps.iter().all(reached))
+}
+
 /// Whether an urgent join comes next, and was approved. Differences in later stages, such as a target that has become unhealthy, stop the run after it.
 fn continues_urgent_join(
     plan: &Plan,
@@ -149,9 +156,10 @@ pub fn choose<'a>(
         && let Err(plan_change) = plan.rest_of(approved)
         && !continues_urgent_join(plan, approved, seen, &reached)
     {
-        // In an upgrade, a join undoes the node's reset, so not all approved steps are reached any more.
-        let has_rejoined =
-            matches!(goal, Goal::Upgrade { .. }) && adds_voter(approved) && !adds_voter(plan);
+        // A join undoes the node's reset, so not all approved steps are reached any more.
+        let has_rejoined = adds_voter(approved)
+            && !adds_voter(plan)
+            && (matches!(goal, Goal::Upgrade { .. }) || has_finished_join(approved, &reached));
         return Err(
             match has_rejoined || (!approved.is_empty() && approved.steps().all(reached)) {
                 true => Hold::More(plan.clone()),
