@@ -3,8 +3,10 @@
 //! Start at [`operation`], and at [`run()`] for a single plan. [`Hosts`] and [`Infra`] are the interfaces to the outside. `quorate-providers`
 //! implements them for real machines, the testkit in memory.
 
+pub mod check;
 pub mod decisions;
 pub mod fence;
+mod gate;
 pub mod identity;
 mod image_supply;
 pub mod journal;

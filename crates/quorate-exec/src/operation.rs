@@ -69,7 +69,7 @@ pub struct Planned {
 #[derive(Debug)]
 pub enum Ending {
     /// The last plan was empty.
-    NothingToDo(Planned),
+    NothingToDo(Box<Planned>),
     /// A run ended, and no other one follows.
     Ran(Ran),
 }
@@ -123,7 +123,7 @@ pub async fn operate<H: Hosts, I: Infra, F: Frontend>(
         frontend.approve(&planned, changed).await?;
         let Planning { plan, waiting, .. } = &planned.planning;
         if plan.is_empty() {
-            return Ok(Ending::NothingToDo(planned));
+            return Ok(Ending::NothingToDo(Box::new(planned)));
         }
         changed = true;
         let ran = run_plan(world, intent, plan, journals, frontend).await?;

@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     fence::{self, HeldLock},
+    gate::Gate,
     observe::{TimedObservation, arriving_max},
     overload::Overload,
     pace, reuse,
@@ -187,6 +188,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         let mut pause = pace::LOOK_PAUSE_MIN;
         let mut told: Option<Instant> = None;
         let mut ready = None;
+        let mut gate = Gate::default();
         loop {
             let next = match ready.take() {
                 Some(next) => Ok(Some(next)),
@@ -194,7 +196,8 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
             };
             let (Next { stage, left }, mut observed) = match next {
                 Ok(Some(next)) => next,
-                Ok(None) => return Verdict::Done,
+                Ok(None) => return self.last_gate(&mut gate, Verdict::Done).await,
+                Err(Verdict::More) => return self.last_gate(&mut gate, Verdict::More).await,
                 Err(verdict) => return verdict,
             };
             if self.stops_at(observed.now()) {
@@ -242,6 +245,11 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                 // Another operator may have changed the cluster after the last observation and before the lock was taken. So observe again.
                 continue;
             };
+            match self.through(&mut gate, Some(&stage), observed.now()).await {
+                Ok(false) => {}
+                Ok(true) => continue,
+                Err(verdict) => return verdict,
+            }
             let number = self.number(&stage);
             if number > shown {
                 shown = number;
@@ -267,6 +275,32 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
             }
             ready = self.next_at_once(&stage, observed.into_inner());
         }
+    }
+
+    /// Passes the gate, unless the operator stops the run. Returns whether the observation is outdated.
+    async fn through(
+        &self,
+        gate: &mut Gate,
+        stage: Option<&Stage>,
+        seen: &Observation,
+    ) -> Result<bool, Verdict> {
+        tokio::select! {
+            biased;
+            passed = Box::pin(gate.before(self, stage, seen)) => passed.map_err(|refusal| refused(vec![refusal])),
+            () = self.is_left() => Err(self.stopped()),
+        }
+    }
+
+    /// Checks the last node that the run has changed.
+    async fn last_gate(&self, gate: &mut Gate, verdict: Verdict) -> Verdict {
+        if !gate.has_waiting_nodes() {
+            return verdict;
+        }
+        let mut observed = self.look().await;
+        self.through(gate, None, observed.now())
+            .await
+            .err()
+            .unwrap_or(verdict)
     }
 
     /// The stage after `done`, if the observation that `done` ended with is enough for it.

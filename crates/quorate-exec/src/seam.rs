@@ -9,6 +9,7 @@ use quorate_plan::{
     drill::{DrillCall, DrillReply},
     guard::admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Receipt, Target},
+    protocol::check::{CheckCall, CheckReply},
     protocol::wire::{ImageQuestion, Outcome, PortQuestion},
     spec::ports::Probe,
 };
@@ -56,6 +57,12 @@ pub trait Hosts {
     /// # Errors
     /// If the host does not respond.
     async fn probe(&self, on: &NodeName, question: PortQuestion) -> Result<Vec<Probe>, HostError>;
+
+    /// Lets a host take part in a check. The implementation sets the time limit.
+    ///
+    /// # Errors
+    /// If the host fails or does not respond.
+    async fn check(&self, on: &NodeName, call: CheckCall) -> Result<CheckReply, HostError>;
 
     /// Takes the lock on a host.
     ///

@@ -330,7 +330,7 @@ impl Connection {
 }
 
 impl Inner {
-    async fn limit<T>(
+    pub(crate) async fn limit<T>(
         &self,
         within: Duration,
         progress: &PhaseTracker,
@@ -354,7 +354,7 @@ impl Inner {
         }
     }
 
-    fn prepare(&self, request: &Request) -> Result<http::Request<Body>, KubeError> {
+    pub(crate) fn prepare(&self, request: &Request) -> Result<http::Request<Body>, KubeError> {
         let refused = |why: &str| KubeError::Request {
             why: format!(
                 "path `{}` {why}",

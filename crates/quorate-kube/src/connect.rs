@@ -198,6 +198,33 @@ impl Target {
         })
     }
 
+    /// Opens a connection that speaks HTTP/1.1, and can be upgraded to another protocol.
+    pub(crate) async fn open_upgradable(&self) -> Result<http1::SendRequest<Body>, KubeError> {
+        let unreachable = |source| KubeError::Unreachable {
+            peer: self.peer(),
+            source,
+        };
+        let (Some((connector, name)), Some(address)) = (&self.tls, self.address) else {
+            return Err(KubeError::Request {
+                why: "an upgrade needs TLS and an address".to_owned(),
+            });
+        };
+        let tcp = TcpStream::connect(address).await.map_err(unreachable)?;
+        let mut config = rustls::ClientConfig::clone(connector.config());
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let connecting =
+            tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp);
+        let stream = connecting.await.map_err(|source| KubeError::Tls {
+            peer: self.peer(),
+            reason: TlsReason::of(&source),
+            source,
+        })?;
+        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = handshake.map_err(|source| self.broken(false, source))?;
+        tokio::spawn(connection.with_upgrades());
+        Ok(sender)
+    }
+
     async fn http1<I>(&self, io: I) -> Result<Sender, KubeError>
     where
         I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,

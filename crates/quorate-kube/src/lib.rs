@@ -13,6 +13,7 @@ mod client;
 mod connect;
 mod dial;
 mod error;
+mod exec;
 mod kubeconfig;
 mod managed;
 mod manifest;

@@ -8,6 +8,7 @@
 //! contain plaintext secrets.
 
 mod backup;
+mod check;
 mod drill;
 mod ensure;
 mod error;

@@ -10,6 +10,7 @@
 #[macro_use]
 pub mod refusal_table;
 
+pub mod advice;
 pub mod assessment;
 pub mod backup;
 pub mod control_plane;

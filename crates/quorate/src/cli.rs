@@ -11,6 +11,7 @@ use crate::{commands, console::ColourChoice};
 const OVERVIEW: &[(&str, &[(&str, &str)])] = &[
     ("Every day", &[
         ("status", "Show the cluster's health, and which failures it survives"),
+        ("check", "Start pods on the nodes, and test their network, DNS and logs"),
         ("plan", "Show what `apply` would change, and why"),
         ("apply", "Create or change the cluster as described in its file"),
         ("kubeconfig", "Write the admin kubeconfig"),
@@ -196,6 +197,7 @@ pub enum Command {
     #[command(subcommand)]
     Certs(commands::certs::Command),
     Status(commands::status::Arguments),
+    Check(commands::status::CheckArguments),
     Kubeconfig(commands::kubeconfig::Arguments),
     #[cfg(linux)]
     Destroy(commands::destroy::Arguments),

@@ -144,6 +144,7 @@ async fn command(
         Command::Reboot(arguments) => commands::reboot::run(arguments, console, reach).await,
         Command::Certs(command) => commands::certs::run(command, console, reach).await,
         Command::Status(arguments) => commands::status::run(arguments, console, reach).await,
+        Command::Check(arguments) => commands::status::check(arguments, console, reach).await,
         Command::Kubeconfig(arguments) => commands::kubeconfig::run(arguments, console).await,
         #[cfg(linux)]
         Command::Destroy(arguments) => commands::destroy::run(arguments, console).await,

@@ -279,6 +279,14 @@ impl Hosts for &Fake {
         Ok(())
     }
 
+    async fn check(
+        &self,
+        _on: &NodeName,
+        _call: quorate_plan::protocol::check::CheckCall,
+    ) -> Result<quorate_plan::protocol::check::CheckReply, HostError> {
+        Ok(quorate_plan::protocol::check::CheckReply::Trials(Vec::new()))
+    }
+
     async fn probe(
         &self,
         _on: &NodeName,

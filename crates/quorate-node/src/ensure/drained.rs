@@ -148,7 +148,8 @@ fn can_move(pod: &Value) -> bool {
     let is_static = pod["metadata"]["annotations"]
         .get("kubernetes.io/config.mirror")
         .is_some();
-    !ended && !is_static && owner(pod) != Some("DaemonSet")
+    let is_of_a_check = pod["metadata"]["labels"].get(crate::check::LABEL).is_some();
+    !ended && !is_static && !is_of_a_check && owner(pod) != Some("DaemonSet")
 }
 
 /// The kind of the controller that replaces the pod. `None`: nothing does.

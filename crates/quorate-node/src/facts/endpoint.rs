@@ -157,7 +157,7 @@ pub(crate) fn has_pod_network(paths: &Paths) -> bool {
 
 /// Sends several queries and returns the first response. Each query has its own socket: the Service forwards all packets of one socket to the same
 /// DNS server, even if that one is dead.
-async fn ask(server: SocketAddr, name: &str) -> Result<BTreeSet<IpAddr>, String> {
+pub(crate) async fn ask(server: SocketAddr, name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let id = random::bytes::<2>().map_err(|err| err.to_string())?;
     let query = &query(id, name);
     let queries = (0..QUERIES).map(|nth| {
@@ -197,7 +197,7 @@ async fn ask_once(
 fn query(id: [u8; 2], name: &str) -> Vec<u8> {
     let mut out = vec![id[0], id[1], 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
-        out.push(u8::try_from(label.len()).expect("labels of our name are short"));
+        out.push(u8::try_from(label.len()).unwrap_or(0));
         out.extend_from_slice(label.as_bytes());
     }
     out.extend_from_slice(&[0, 0, 1, 0, 1]);

@@ -32,16 +32,17 @@ pub(super) fn lost_at_boot(paths: &Paths) -> Result<Vec<String>, FileError> {
     {
         return Ok(lost);
     }
-    if sysctl(paths, FORWARDING[0])?.as_deref() == Some("1") {
-        match at_boot(paths, &FORWARDING) {
-            Some((value, _)) if value != "0" => {}
-            Some((_, file)) => lost.push(shown::line(&format!(
-                "{} turns {} off at boot",
-                file.display(),
-                FORWARDING[0]
-            ))),
-            None => lost.push(format!("no file sets {} at boot", FORWARDING[0])),
+    match at_boot(paths, &FORWARDING) {
+        Some((value, _)) if value != "0" => {}
+        Some((_, file)) => lost.push(shown::line(&format!(
+            "{} turns {} off at boot",
+            file.display(),
+            FORWARDING[0]
+        ))),
+        None if sysctl(paths, FORWARDING[0])?.as_deref() == Some("1") => {
+            lost.push(format!("no file sets {} at boot", FORWARDING[0]))
         }
+        None => {}
     }
     // A container uses the modules of its machine.
     let loads_modules = !paths.at("/run/systemd/container").exists();

@@ -83,7 +83,7 @@ pub(crate) use conversion::{
     CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
 };
 pub(crate) use conversion_api::unsigned;
-pub(crate) use endpoint::{dns, has_pod_network};
+pub(crate) use endpoint::{ask as resolve_at, dns, has_pod_network};
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
 pub(crate) use etcd_data::{ETCD_DATA, has_wal, member_mark};
@@ -94,7 +94,7 @@ pub(crate) use manifests::{copies_of, manifests, parse as parse_manifest};
 #[cfg(test)]
 pub(crate) use metrics::tests::etcd as etcd_with_metrics;
 pub(crate) use metrics::{address as metrics_address, applied as etcd_applied};
-pub(crate) use network_pods::connects_pods;
+pub(crate) use network_pods::{connects_pods, of_deployments as failing_deployments};
 pub(crate) use node_images::tolerates;
 pub(crate) use nodes::nodes;
 pub(crate) use objects::{list, other_flannel_address, path as object_path};
@@ -288,11 +288,10 @@ async fn collect(
         &mut machine,
     ))
     .await;
-    if look.compatibility
-        && let Seen::Known { value, .. } = &mut machine
+    if let Seen::Known { value, .. } = &mut machine
         && let Some(system) = &mut value.system
     {
-        system.containerd_losses = Box::pin(crate::runtime::migration::look(paths, &tools)).await;
+        Box::pin(system::add_on_demand(paths, &tools, look, &units, system)).await;
     }
     let mut report = HostReport {
         facts: HostFacts {

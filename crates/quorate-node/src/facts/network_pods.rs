@@ -53,6 +53,34 @@ pub(super) async fn failing(client: &Client, namespaces: &[&str]) -> BTreeMap<St
     found
 }
 
+/// The same for the Deployments in `kube-system`.
+pub(crate) async fn of_deployments(client: &Client) -> BTreeMap<String, FailingPod> {
+    let pods = "/api/v1/namespaces/kube-system/pods";
+    let sample = format!("{pods}?labelSelector=pod-template-hash&resourceVersion=0");
+    let sample = client.get(&sample, patience()).await.unwrap_or_default();
+    let mut found = BTreeMap::new();
+    for pod in list(&sample["items"]).filter(|pod| pod["status"]["phase"] != "Failed") {
+        let set = text(&pod["metadata"]["ownerReferences"][0]["name"]);
+        let workload = format!(
+            "kube-system/{}",
+            shown::line(set.rsplit_once('-').unwrap_or_default().0)
+        );
+        if !found.contains_key(&workload)
+            && let Some(failure) = failure(pod, utc::now_ms())
+            && let Ok(node) = text(&pod["spec"]["nodeName"]).parse()
+        {
+            let reason = failure
+                .explain(
+                    client,
+                    &format!("{pods}/{}", text(&pod["metadata"]["name"])),
+                )
+                .await;
+            found.insert(workload, FailingPod { node, reason });
+        }
+    }
+    found
+}
+
 /// Whether a pod belongs to kube-proxy or the pod network.
 pub(crate) fn connects_pods(pod: &Value) -> bool {
     let mut mounted =

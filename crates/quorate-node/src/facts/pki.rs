@@ -90,6 +90,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
             .map(|(file, _)| file.clone())
             .collect(),
         authority: authority_digest(paths)?,
+        trusted: trusted(paths)?,
         missing,
         cluster_ca: certificate_digest(&paths.pki("ca.crt"))?,
         certificates,
@@ -99,6 +100,27 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
             .map(|(component, _)| component.to_owned())
             .collect(),
     })
+}
+
+/// See [`Pki::trusted`]. A file may have several keys or certificates, in any order.
+fn trusted(paths: &Paths) -> Result<BTreeMap<String, String>, FileError> {
+    let mut found = BTreeMap::new();
+    let short = |bytes: &[u8]| format!("{:.16x}", Sha256::digest(bytes));
+    for name in PUBLIC {
+        let bytes = durable::read(&paths.pki(name))?.unwrap_or_default();
+        let blocks = x509_parser::pem::Pem::iter_from_buffer(&bytes).map_while(Result::ok);
+        let blocks = Vec::from_iter(BTreeSet::from_iter(blocks.map(|block| block.contents)));
+        found.extend((!blocks.is_empty()).then(|| (name.to_owned(), short(&blocks.concat()))));
+    }
+    let pem = zeroize::Zeroizing::new(durable::read(&paths.pki("sa.key"))?.unwrap_or_default());
+    let signer = quorate_tls::private_key(&pem).and_then(|key| {
+        quorate_tls::provider()
+            .key_provider
+            .load_private_key(key)
+            .ok()
+    });
+    found.extend(signer.and_then(|key| Some(("sa.key".to_owned(), short(&key.public_key()?)))));
+    Ok(found)
 }
 
 fn usable_ca_files(paths: &Paths) -> Result<BTreeSet<&'static str>, FileError> {

@@ -179,7 +179,7 @@ async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> S
 }
 
 /// The end of the last container log that is newer than the manifest and the boot. `None`: there is no recent one.
-fn last_log(paths: &Paths, name: &str) -> Option<String> {
+pub(crate) fn last_log(paths: &Paths, name: &str) -> Option<String> {
     let changed = |path: &PathBuf| {
         std::fs::metadata(path)
             .and_then(|meta| meta.modified())
@@ -242,7 +242,7 @@ fn about(journal: &str, name: &str) -> Option<String> {
 }
 
 /// The error in a line of a log, if it has one. Supports the formats of klog and of etcd, which writes JSON.
-pub(super) fn error_in(line: &str) -> Option<String> {
+pub(crate) fn error_in(line: &str) -> Option<String> {
     if let Ok(entry) = serde_json::from_str::<serde_json::Value>(line) {
         let field = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
         let severe = matches!(field("level").as_str(), "error" | "fatal" | "panic");
@@ -253,8 +253,16 @@ pub(super) fn error_in(line: &str) -> Option<String> {
         let mut bytes = line.bytes();
         matches!(bytes.next(), Some(b'E' | b'F')) && bytes.take(4).all(|byte| byte.is_ascii_digit())
     };
-    // The last two are from etcd's parser of flags.
-    let beginnings = ["panic: ", "Error: ", "flag provided but", "invalid value "];
+    // The third to fifth are from CoreDNS, and the last two are from etcd's parser of flags.
+    let beginnings = [
+        "panic: ",
+        "Error: ",
+        "[FATAL] ",
+        "plugin/",
+        "/etc/coredns/",
+        "flag provided but",
+        "invalid value ",
+    ];
     if beginnings.iter().any(|words| line.starts_with(words)) {
         return Some(capped(line));
     }
@@ -280,7 +288,7 @@ fn quoted(text: &str) -> String {
     out.replace('\\', "").trim_end_matches('"').to_owned()
 }
 
-pub(super) fn capped(text: &str) -> String {
+pub(crate) fn capped(text: &str) -> String {
     // Remove secrets before the text is cut. Otherwise the rest of a URL may start within the password.
     let text = secrets::in_text(text);
     let length = text.chars().count();

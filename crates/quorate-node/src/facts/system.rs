@@ -1,13 +1,20 @@
 //! Kernel modules, `nft` and the firewall of this host. Start at [`look`].
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::PathBuf,
+};
 
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_plan::observation::{Firewall, Nft, System};
+use quorate_plan::{
+    Seen,
+    observation::{Firewall, Look, Nft, System, Unit},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::system::{
-    command::installed,
+    command::{Tools, installed},
     durable::{self, FileError},
     paths::Paths,
     process::Process,
@@ -43,6 +50,7 @@ pub(super) fn look(paths: &Paths) -> Result<System, FileError> {
             false => BTreeSet::new(),
         },
         containerd_losses: None,
+        kubelet_error: None,
         other_runtime,
         allows_cgroup_v1,
         runs_kube_vip: kube_vip.is_some() && super::kube_vip::process(paths).is_some(),
@@ -62,6 +70,26 @@ pub(super) fn look(paths: &Paths) -> Result<System, FileError> {
             .map(|opened| opened.rules),
         tested_address: durable::read_derived_json(&paths.state(TESTED_ADDRESS))?,
     })
+}
+
+/// Adds the facts that take a program, and are rarely needed.
+pub(super) async fn add_on_demand(
+    paths: &Paths,
+    tools: &Tools,
+    look: &Look,
+    units: &Seen<BTreeMap<String, Unit>>,
+    system: &mut System,
+) {
+    if look.compatibility {
+        system.containerd_losses = crate::runtime::migration::look(paths, tools).await;
+    }
+    let kubelet = units.get().ok().and_then(|units| units.get("kubelet"));
+    // Before a host has joined, its kubelet always exits.
+    if kubelet.is_some_and(|unit| !unit.active && unit.kept_running())
+        && paths.kubernetes("kubelet.conf").exists()
+    {
+        system.kubelet_error = super::static_pods::kubelet_error(tools, "kubelet.service").await;
+    }
 }
 
 /// A file of the system. Empty if it cannot be read.

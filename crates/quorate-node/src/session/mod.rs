@@ -48,6 +48,7 @@ pub(crate) struct Session {
     identity: OnceLock<Identity>,
     session_cache: facts::SessionCache,
     held: Mutex<Holding>,
+    checks: crate::check::Checks,
 }
 
 /// Whether this session serves the current operator.
@@ -80,6 +81,7 @@ impl Session {
             identity: OnceLock::new(),
             session_cache: facts::SessionCache::default(),
             held: Mutex::new(Holding::Not),
+            checks: Default::default(),
         })
     }
 
@@ -91,6 +93,11 @@ impl Session {
     /// The operator has disconnected, so others may take over. A running action continues.
     pub(crate) fn disconnected(&self) {
         *self.held.lock().expect("the mutex is not poisoned") = Holding::Over;
+    }
+
+    /// Removes the pods of a check whose operator has gone. If that fails, a later check removes them.
+    pub(crate) async fn end(&self) {
+        let _ = Box::pin(self.checks.end(&self.paths, false)).await;
     }
 
     pub(crate) fn holds_lock(&self) -> bool {
@@ -123,6 +130,9 @@ impl Session {
             Call::Ports(question) => Ok(Answer::Ports(
                 Box::pin(crate::network::probes::answer(question)).await,
             )),
+            Call::Check(call) => Box::pin(self.checks.answer(&self.paths, *call))
+                .await
+                .map(Answer::Check),
             Call::Drill(call) => Box::pin(self.drill(call)).await.map(Answer::Drill),
             Call::Claim(claim) => self.claim(*claim),
             Call::Release(fence) => self.release(fence),

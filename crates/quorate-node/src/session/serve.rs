@@ -73,10 +73,12 @@ where
             Ok(bytes) => answer(&session, &bytes, &mut output).await,
             Err(err) => {
                 say(&mut output, &failed(&shown::chain(&err))).await;
+                session.end().await;
                 return Err(ServeError::Frame(err));
             }
         }
     }
+    session.end().await;
     Ok(())
 }
 

@@ -27,6 +27,22 @@ const OUTAGE: &[ProblemKind] = &[
     NodeNotReady,
     ServiceAddresses,
     DnsFails,
+    ProblemKind::CannotTakeOver,
+    ProblemKind::KubeletUnreachable,
+    ProblemKind::ApiUnavailable,
+    ProblemKind::NoSandbox,
+    ProblemKind::PodNetworkFails,
+    ProblemKind::CheckFails,
+];
+
+/// What a broken pod network causes.
+const NETWORK: &[ProblemKind] = &[
+    ProblemKind::NoSandbox,
+    ProblemKind::PodNetworkFails,
+    ProblemKind::ApiUnavailable,
+    WorkloadUnready,
+    DnsFails,
+    ProblemKind::CheckFails,
 ];
 
 macro_rules! problems {
@@ -147,6 +163,12 @@ problems! {
     EncryptionDiffers = "encryption-differs", stays, "an API server lacks a key with which another one encrypts objects",
         command "quorate explain encryption-differs",
         [];
+    KeysDiffer = "keys-differ", stays, "a control-plane node has another service account key or certificate authority than the others",
+        command "quorate replace NODE",
+        [OUTAGE];
+    FlagsDiffer = "flags-differ", stays, "an API server has other flags or files than the others, so it answers differently",
+        manual "make /etc/kubernetes/manifests/kube-apiserver.yaml on NODE and its files equal to those of the other nodes",
+        [&[ProblemKind::CheckFails]];
     NotJoined = "not-joined", may_pass, "a control-plane node of the cluster file is not a voter",
         command "quorate apply",
         [OUTAGE, &[NodeUnregistered, BalancerDiffers, SharingDiffers]];
@@ -174,6 +196,9 @@ problems! {
     ApiUnready = "api-unready", may_pass, "an API server is not ready",
         manual "read the API server's log in /var/log/pods on NODE",
         [&[BackendDown, ServiceAddresses]];
+    CannotTakeOver = "cannot-take-over", may_pass, "a controller manager or scheduler runs, but the API does not let it read its Lease",
+        manual "check the kubeconfig of that component in /etc/kubernetes on NODE, and its log in /var/log/pods",
+        [&[ProblemKind::CheckFails]];
     BalancerStopped = "balancer-stopped", may_pass, "a load balancer is stopped or not installed",
         command "quorate apply",
         [&[EndpointSilent]];
@@ -206,16 +231,19 @@ problems! {
         [&[WorkloadUnready]];
     AddonMissing = "addon-missing", may_pass, "CoreDNS, kube-proxy or Flannel is not installed",
         command "quorate apply",
-        [&[NetworkPodFails, NodeNotReady, WorkloadUnready, DnsFails]];
+        [&[NetworkPodFails, NodeNotReady], NETWORK];
     ObjectMissing = "object-missing", may_pass, "a ConfigMap, Service, account or RBAC rule of kubeadm or an add-on is missing",
         command "quorate apply",
-        [&[NetworkPodFails, WorkloadUnready, DnsFails]];
+        [&[NetworkPodFails, ProblemKind::KubeletUnreachable], NETWORK];
+    ForwardingOff = "forwarding-off", stays, "a node does not forward the packets of its pods",
+        command "quorate apply",
+        [NETWORK];
     NetworkPodFails = "network-pod-fails", may_pass, "a pod of kube-proxy or the pod network does not start or keeps exiting",
         manual "read the pod's log in /var/log/pods on NODE, and its events with `kubectl describe pod`",
-        [&[WorkloadUnready, DnsFails]];
+        [NETWORK];
     NodeNotReady = "node-not-ready", may_pass, "a node is not Ready, or is short of disk, memory or processes",
         manual "read `kubectl describe node NODE`",
-        [&[WorkloadUnready, DnsFails]];
+        [NETWORK, &[ProblemKind::KubeletUnreachable]];
     NodeUnwanted = "node-unwanted", may_pass, "the cluster has a node that the cluster file does not name",
         manual "add NODE to the cluster file, or run `quorate remove NODE`",
         [];
@@ -227,7 +255,7 @@ problems! {
         [];
     FlannelAddress = "flannel-address", may_pass, "Flannel uses another address than that of its node",
         command "quorate tune",
-        [&[DnsFails]];
+        [&[DnsFails, ProblemKind::PodNetworkFails, ProblemKind::CheckFails]];
     CalicoAddress = "calico-address", stays, "Calico uses the shared address for a node",
         manual "give calico-node the variable IP_AUTODETECTION_METHOD=kubernetes-internal-ip, or with its operator `nodeAddressAutodetectionV4: { kubernetes: NodeInternalIP }`",
         [&[DnsFails]];
@@ -237,11 +265,26 @@ problems! {
     ServiceAddresses = "service-addresses", may_pass, "the `kubernetes` Service has other addresses than the API servers",
         command "quorate repair",
         [];
+    KubeletUnreachable = "kubelet-unreachable", may_pass, "an API server does not reach a kubelet, so `kubectl logs` and `exec` fail",
+        manual "check port 10250 between the API server and that kubelet, and /etc/kubernetes/pki/apiserver-kubelet-client.crt",
+        [&[ProblemKind::CheckFails]];
+    NoSandbox = "no-sandbox", may_pass, "pods get no sandbox on a node",
+        manual "read `journalctl -u containerd -u kubelet` on NODE",
+        [&[WorkloadUnready, ProblemKind::CheckFails]];
+    PodNetworkFails = "pod-network-fails", may_pass, "`check`: the pods of a node do not reach those of others, or are not reached",
+        manual "compare `ip route`, `ip link` and `nft list ruleset` on NODE with those of another node",
+        [&[WorkloadUnready, DnsFails, ProblemKind::ApiUnavailable, ProblemKind::CheckFails]];
     WorkloadUnready = "workload-unready", may_pass, "pods in `kube-system` or `kube-flannel` are not ready",
         manual "look at its pods with `kubectl get pods -A -o wide`",
-        [&[DnsFails]];
+        [&[DnsFails, ProblemKind::ApiUnavailable]];
+    ApiUnavailable = "api-unavailable", may_pass, "an aggregated API is not served, so namespaces cannot be deleted",
+        manual "look at `kubectl get apiservices`, and repair or delete the one that fails",
+        [&[ProblemKind::CheckFails]];
     DnsFails = "dns-fails", may_pass, "cluster DNS does not answer on a node",
-        manual "check that no firewall blocks the pod network between NODE and the nodes of cluster DNS",
+        manual "run `quorate check`, which tests the pod network in both directions",
+        [];
+    CheckFails = "check-fails", may_pass, "`check`: something else that users do fails",
+        command "quorate explain check-failed",
         [];
     DnsUnschedulable = "dns-unschedulable", stays, "cluster DNS needs a second node, as it did with several control-plane nodes",
         command "quorate apply",

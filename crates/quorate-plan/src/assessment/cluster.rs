@@ -76,7 +76,11 @@ impl Judge<'_> {
                     self.problem(
                         ProblemKind::NodeNotReady,
                         node,
-                        format!("the node is not Ready: {}", object.reason),
+                        format!(
+                            "the node is not Ready: {}{}",
+                            object.reason,
+                            self.other_name(node).unwrap_or_default()
+                        ),
                     );
                 }
                 Some(object) => {
@@ -100,6 +104,18 @@ impl Judge<'_> {
                 "the cluster file does not name this node",
             );
         }
+    }
+
+    /// A kubelet takes the host's name at its start, unless it is given one. Its certificate is only valid for the node's name.
+    fn other_name(&self, node: &NodeName) -> Option<String> {
+        let facts = self.seen.host(node).ok()?;
+        let mut arguments = facts.kubelet.get().ok()?.as_ref()?.arguments().values;
+        let name = arguments
+            .remove("hostname-override")
+            .unwrap_or(facts.machine.get().ok()?.hostname.clone());
+        let is_known = !arguments.contains_key("cloud-provider");
+        (is_known && !name.eq_ignore_ascii_case(node.as_str()))
+            .then(|| format!("; its kubelet now starts under the name {name}"))
     }
 
     fn calico(&mut self, node: &NodeName, object: &Node) {
@@ -240,9 +256,12 @@ impl Judge<'_> {
             && api.cluster_dns.get().is_ok_and(|dns| {
                 dns.has_own_constraint && dns.is_unschedulable && !dns.nodes.is_empty()
             });
+        let standbys = self.seen.standbys.values().filter_map(|one| one.get().ok());
+        let failing: BTreeMap<_, _> = standbys.flat_map(|one| &one.failing_pods).collect();
+        // Between two crashes, a pod may count as ready.
         let mut unready: Vec<_> = workloads
             .iter()
-            .filter(|(_, one)| one.ready < one.wanted)
+            .filter(|(name, one)| one.ready < one.wanted || failing.contains_key(name))
             .collect();
         // Cluster DNS depends on kube-proxy and the pod network.
         unready.sort_by_key(|(name, _)| *name == DNS);
@@ -251,6 +270,11 @@ impl Judge<'_> {
             self.note(if name == DNS && needs_second_node {
                 let what = format!("{what}, because its spread constraint needs a second node");
                 Problem::on(ProblemKind::DnsUnschedulable, "cluster", what)
+            } else if let Some(pod) = failing.get(name) {
+                let what = format!("{what}; the one on {} fails: {}", pod.node, pod.reason);
+                let deployment = name.replace("kube-system/", "deployment/");
+                Problem::on(ProblemKind::WorkloadUnready, "cluster", what)
+                    .by_hand(format!("read `kubectl -n kube-system logs {deployment}`"))
             } else {
                 Problem::on(ProblemKind::WorkloadUnready, "cluster", what)
             });

@@ -95,6 +95,7 @@ impl Judge<'_> {
             );
             found.push(Problem::on_node(ProblemKind::FileEdited, node, what));
         }
+        found.extend(self.forwarding(node, facts));
         // A kubelet that is down already is reported with this cause.
         let runs = matches!(facts.units.get(), Ok(units) if units.get("kubelet").is_some_and(|unit| unit.active));
         let swap = next_boot::refused_swap(facts, true).filter(|_| runs);
@@ -119,6 +120,24 @@ impl Judge<'_> {
         if !found.is_empty() && next_boot::has_joined(spec, self.seen, node) {
             self.problems.extend(found);
         }
+    }
+
+    fn forwarding(&self, node: &NodeName, facts: &HostFacts) -> Option<Problem> {
+        const NAME: &str = "net.ipv4.ip_forward";
+        let is_node = facts.kubeconfigs.get().ok()?.contains_key("kubelet.conf");
+        if !is_node || facts.sysctls.get().ok()?.get(NAME)? != "0" {
+            return None;
+        }
+        let file = next_boot::lost_settings(facts).find(|why| why.contains(NAME));
+        let what = format!(
+            "IP forwarding is off, so its pods reach nothing{}",
+            file.map(|why| format!("; {why}")).unwrap_or_default()
+        );
+        let problem = Problem::on_node(ProblemKind::ForwardingOff, node, what);
+        Some(match next_boot::is_own(&self.intent.spec, node, facts) {
+            true => problem,
+            false => problem.by_hand(format!("run `sysctl -w {NAME}=1` on {node}")),
+        })
     }
 
     /// Evidence that a host which does not respond is gone. That the operator's machine cannot reach it is none.
@@ -243,7 +262,14 @@ impl Judge<'_> {
                 "run `swapoff -a` on {node}, and remove swap from /etc/fstab"
             ))
         } else if unit.kept_running() {
-            problem(ProblemKind::KubeletFails, "")
+            let error = self
+                .seen
+                .system(node)
+                .and_then(|system| system.kubelet_error.as_ref());
+            problem(
+                ProblemKind::KubeletFails,
+                &error.map(|error| format!(": {error}")).unwrap_or_default(),
+            )
         } else if next_boot::is_own(&self.intent.spec, node, facts) {
             problem(ProblemKind::UnitStopped, "")
         } else {

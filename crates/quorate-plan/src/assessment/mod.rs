@@ -7,6 +7,7 @@ mod balancer_hosts;
 mod balancers;
 mod catalogue;
 mod certificates;
+mod checks;
 mod cluster;
 mod components;
 mod encryption;
@@ -19,6 +20,7 @@ pub mod pending;
 mod problem;
 mod roles;
 mod sharing;
+mod standbys;
 mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,6 +128,8 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
             )),
             Err(missing) => judge.unknown.push(missing),
         }
+        judge.standbys();
+        judge.checks();
         judge.problems.extend(backups::problems(intent, seen));
         judge.problems.extend(encryption::problems(intent, seen));
     }

@@ -31,6 +31,12 @@ pub enum NoticeKind {
     WouldNotStart,
     /// Calico may choose the shared address for a node.
     CalicoAddress,
+    /// An API server has other settings than its peers, which change no answer.
+    FlagsDiffer,
+    /// A command would change something.
+    Pending,
+    /// `apply` would be refused.
+    Refused,
 }
 
 /// All notices about a cluster.
@@ -65,6 +71,13 @@ pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
                 ),
             );
         }
+    }
+    for (node, settings) in super::standbys::with_other_flags(intent, seen, false) {
+        found.push(Notice {
+            on: node.to_string(),
+            code: NoticeKind::FlagsDiffer,
+            what: format!("its API server differs from the others in {settings}"),
+        });
     }
     if !revocation::seen_by(spec, seen).is_empty() {
         found.push(Notice {

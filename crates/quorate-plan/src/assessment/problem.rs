@@ -20,6 +20,9 @@ pub struct Problem {
     /// The index of the problem that causes this one, in the same list. `None`: it is no consequence of another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<usize>,
+    /// Why the usual command is not the next step: it would be refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instead: Option<String>,
     /// The node that is at fault. `None`: it may be any.
     #[serde(skip)]
     about: Option<NodeName>,
@@ -65,6 +68,7 @@ impl Problem {
             code,
             next: code.next(),
             cause: None,
+            instead: None,
             about: None,
         }
     }

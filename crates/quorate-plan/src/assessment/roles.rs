@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::hosts::too_little_for_etcd;
+use super::{hosts::too_little_for_etcd, standbys};
 use crate::{
     Intent, NodeName, Observation, Quorum,
     derived::{bypass, next_boot, peer_links},
@@ -48,8 +48,8 @@ impl fmt::Display for RoleHolders {
         f.write_str(match self.role {
             Role::Etcd => "etcd votes",
             Role::ApiServer => "the endpoint forwards to API servers",
-            Role::ControllerManager => "the controller manager runs",
-            Role::Scheduler => "the scheduler runs",
+            Role::ControllerManager => "the controller manager works",
+            Role::Scheduler => "the scheduler works",
             Role::ClusterDns => "cluster DNS runs",
             Role::LastingVoter => "etcd has disk space and survives a reboot",
         })?;
@@ -167,6 +167,7 @@ fn component(intent: &Intent, seen: &Observation, name: &str) -> Holders {
             continue;
         };
         match facts.static_pods.get().map(|pods| pods.get(name)) {
+            Ok(Some(StaticPod::Running)) if standbys::lacks_lease(seen, node, name) => {}
             Ok(Some(StaticPod::Running)) => {
                 holders.nodes.insert(node.clone());
             }
@@ -180,14 +181,17 @@ fn component(intent: &Intent, seen: &Observation, name: &str) -> Holders {
 /// Ready API servers that the endpoint forwards to.
 fn api_servers(intent: &Intent, seen: &Observation) -> Holders {
     let spec = &intent.spec;
-    let bypasses = bypass::found(intent, seen);
+    let (bypasses, unfit) = (
+        bypass::found(intent, seen),
+        standbys::unfit_api_servers(intent, seen),
+    );
     let mut holders = Holders::default();
     for (node, machine) in &spec.control_plane {
         let ready = matches!(seen.api_at(node), Ok(Some(view)) if view.readyz.ready);
         let bypassed = bypasses
             .values()
             .any(|bypass| !bypass.to.contains_key(node));
-        if !ready || bypassed {
+        if !ready || bypassed || unfit.contains(node) {
             continue;
         }
         let forwarded = match &spec.balancer {

@@ -144,6 +144,31 @@ pub fn kubelet_differences(
     Ok(found)
 }
 
+/// The running API servers with settings that no other one has, each with the names of those. Their images may differ.
+pub(crate) fn odd_api_servers(seen: &Observation) -> BTreeMap<NodeName, BTreeSet<String>> {
+    const POD: &str = "kube-apiserver";
+    let of = |node: &NodeName| {
+        let facts = seen.api_at(node).ok()?.and(seen.host(node).ok())?;
+        let own = BTreeMap::from([(
+            POD.to_owned(),
+            facts.manifests.get().ok()?.get(POD)?.clone(),
+        )]);
+        Some((node.clone(), Settings::of(node, facts, &own).ok()?))
+    };
+    let (nodes, mut all): (Vec<NodeName>, Vec<Settings>) = seen.api.keys().filter_map(of).unzip();
+    let mut found = BTreeMap::new();
+    for node in nodes {
+        if let [own, others @ ..] = all.as_slice()
+            && !others.is_empty()
+        {
+            let names = differences(own, others).into_iter().map(|one| one.what);
+            found.insert(node, names.filter(|name| name != "image").collect());
+        }
+        all.rotate_left(1);
+    }
+    found
+}
+
 /// Like [`compare`], with the manifests in a backup instead of running nodes.
 pub(crate) fn compare_with_backup(
     seen: &Observation,

@@ -41,7 +41,7 @@ impl Observation {
             infra: part(&self.infra, has_evidence),
             targets: self.targets.clone(),
             sightings: part(&self.sightings, has_evidence),
-            unavailable_images: BTreeMap::new(),
+            ..Observation::default()
         }
     }
 }

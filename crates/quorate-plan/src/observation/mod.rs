@@ -9,6 +9,7 @@ mod balancer;
 mod binary;
 mod bootstrap;
 mod broken_file;
+mod checks;
 mod cluster;
 mod components;
 mod conversion;
@@ -52,6 +53,7 @@ pub use crate::{
 pub use balancer::Balancer;
 pub use bootstrap::Bootstrap;
 pub use broken_file::{BrokenFile, FileFault, FileKind};
+pub use checks::{Checked, Standby, Trial, TrialKind, TrialResult};
 pub(crate) use cluster::DNS;
 pub use cluster::{ApiView, ClusterDns, EtcdView, FailingPod, Member, Node, Workload, alarm_of};
 pub use components::{CNI_PLUGINS, Components, Package, Unit};
@@ -95,6 +97,12 @@ pub struct Observation {
     /// approved: see [`crate::planner::image_supply`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unavailable_images: BTreeMap<NodeName, Seen<BTreeMap<String, String>>>,
+    /// By control-plane node with a ready API server. Empty: this was not asked for.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub standbys: BTreeMap<NodeName, Seen<Standby>>,
+    /// `None`: `check` has not run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked: Option<Box<Checked>>,
 }
 
 /// The checks of one host over time, by the observer's own clock.
@@ -144,6 +152,8 @@ impl Observation {
             targets,
             sightings: _,
             unavailable_images: _,
+            standbys: _,
+            checked: _,
         } = self;
         hosts.values_mut().for_each(|seen| seen.grow_older(by));
         etcd.values_mut().for_each(|seen| seen.grow_older(by));

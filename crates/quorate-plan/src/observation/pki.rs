@@ -11,6 +11,9 @@ pub struct Pki {
     /// Digest of the public halves of the CA set (cluster, front proxy, etcd, service accounts), if the set and its private keys are complete.
     /// `None`: the host has no complete set.
     pub authority: Option<String>,
+    /// Digests of the public files of that set, by their names in `pki`. `sa.key` has one too, which is that of its public half.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub trusted: BTreeMap<String, String>,
     /// Missing files of the CA set, if others are there.
     pub missing: BTreeSet<String>,
     /// SHA-256 of the cluster CA's certificate in DER, hex, also on workers (`/etc/kubernetes/pki/ca.crt`).
@@ -23,6 +26,23 @@ pub struct Pki {
     /// Placeholders among the certificates: a restore has made their keys, and an external CA has yet to sign them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsigned: BTreeSet<String>,
+}
+
+impl Pki {
+    /// The files that both have, with different content.
+    pub fn differs_from<'a>(&'a self, other: &Self) -> Vec<&'a str> {
+        let differs = |(name, digest): &(&String, &String)| {
+            other
+                .trusted
+                .get(*name)
+                .is_some_and(|theirs| theirs != *digest)
+        };
+        self.trusted
+            .iter()
+            .filter(differs)
+            .map(|(name, _)| name.as_str())
+            .collect()
+    }
 }
 
 /// A leaf certificate.

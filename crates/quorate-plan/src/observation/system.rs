@@ -36,6 +36,9 @@ pub struct System {
     /// That pod has a process.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_kube_vip: bool,
+    /// The error with which its kubelet has last exited, while it does not run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubelet_error: Option<String>,
     /// What its containerd 1 would lose in an upgrade. Only observed with [`super::Look::compatibility`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containerd_losses: Option<ContainerdLosses>,

@@ -440,9 +440,18 @@ pub(super) fn one_authority<'a>(
     for node in control_plane_nodes {
         let own = &seen.host(node)?.pki.get()?.authority;
         if authority.is_some() && own.is_some() && own != authority {
+            let files = seen
+                .host(node)?
+                .pki
+                .get()?
+                .differs_from(seen.host(first)?.pki.get()?);
             return Err(Refusal::ForeignAuthority {
                 node: node.clone(),
                 other: first.clone(),
+                what: match files.is_empty() {
+                    true => "certificate authority".to_owned(),
+                    false => files.join(" and "),
+                },
             });
         }
     }
@@ -454,6 +463,7 @@ pub(super) fn one_authority<'a>(
             return Err(Refusal::ForeignAuthority {
                 node: node.clone(),
                 other: first.clone(),
+                what: "certificate authority".to_owned(),
             });
         }
     }

@@ -108,6 +108,8 @@ pub enum Call {
     Images(Box<ImageQuestion>),
     /// Test ports. Ends with [`Answer::Ports`].
     Ports(PortQuestion),
+    /// Take part in a check. Ends with [`Answer::Check`] or [`Answer::Failed`].
+    Check(Box<super::check::CheckCall>),
     /// Take part in a drill. Ends with [`Answer::Drill`], [`Answer::Refused`] or [`Answer::Failed`].
     Drill(DrillCall),
     /// Take the lock with a new fencing token. Ends with [`Answer::Claimed`] or [`Answer::Refused`].
@@ -157,6 +159,8 @@ pub enum Answer {
     Images(BTreeMap<String, String>),
     /// To [`Call::Ports`]: the probes that failed.
     Ports(Vec<Probe>),
+    /// To [`Call::Check`].
+    Check(super::check::CheckReply),
     /// To [`Call::Drill`].
     Drill(DrillReply),
     /// To [`Call::Claim`] and [`Call::Release`]: the current state of the fencing token and the lock.

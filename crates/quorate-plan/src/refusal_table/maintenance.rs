@@ -84,6 +84,14 @@ macro_rules! maintenance_refusals {
         files: String,
     } => "{node}: {why}, and these files were edited: {files}";
 
+    /// Something that worked on a node before an operation does not work now.
+    CheckFailed = "check-failed", accepted; Settles {
+        /// The node.
+        node: NodeName,
+        /// What fails, and why.
+        failure: String,
+    } => "{node} no longer passes what it passed before: {failure}";
+
     /// The owner has revoked admin.conf, and a part of the cluster needs it.
     AdminRevoked = "admin-revoked", accepted; Settles {
         /// A control-plane node.

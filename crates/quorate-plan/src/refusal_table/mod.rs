@@ -98,7 +98,9 @@ macro_rules! refusal_table {
         node: NodeName,
         /// The node that it was compared with.
         other: NodeName,
-    } => "{node} has another certificate authority than {other}";
+        /// What differs.
+        what: String,
+    } => "{node} has another {what} than {other}";
 
     /// The host does not meet the requirements of a node.
     UnfitHost = "unfit-host", accepted; Settles {

@@ -99,6 +99,8 @@ pub enum Reason {
     Prerequisite,
     /// The serving host has other components than those in the cluster file.
     Outdated,
+    /// A file, package or unit of the components differs on the host, although the cluster file has not changed.
+    Altered,
     /// The host had it, and needs it now or at its next boot.
     Lost,
     /// An operation was not finished.

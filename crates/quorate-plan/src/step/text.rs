@@ -14,6 +14,7 @@ impl fmt::Display for Reason {
             Self::Lost => "it was lost, and the cluster needs it",
             Self::Unfinished => "an operation was not finished",
             Self::Outdated => "the components in the cluster file have changed",
+            Self::Altered => "a file or package of its components was changed or removed on the host",
             Self::Bootstraps => "this host bootstraps the cluster",
             Self::BootstrapsAgain => {
                 "too many hosts lost their data during the bootstrap: the cluster has served nothing yet, so the bootstrap is repeated, once"

@@ -10,6 +10,7 @@ use quorate_plan::{
     control_plane::certificates::{Question, Reply},
     guard::admit::Recipient,
     observation::{Fencing, HostReport, Look, Receipt},
+    protocol::check::{CheckCall, CheckReply},
     protocol::wire::{Answer, Call, ImageQuestion, Outcome, PortQuestion},
     spec::ports::Probe,
     state,
@@ -22,6 +23,9 @@ use super::{
 
 /// Time limit for a request that needs no work on the host.
 const QUESTION_MAX: Duration = Duration::from_secs(30);
+
+/// Time limit for a part of a check that waits for pods.
+const CHECK_MAX: Duration = Duration::from_secs(180);
 
 /// Time limit for encrypting a secret. A join token has to be created with the API first.
 const SEAL_MAX: Duration = Duration::from_secs(60);
@@ -97,6 +101,22 @@ impl Hosts for SshHosts {
             &mut on_answer,
         )
         .await
+    }
+
+    async fn check(&self, on: &NodeName, call: CheckCall) -> Result<CheckReply, HostError> {
+        let mut on_answer = |answer| match answer {
+            Answer::Check(reply) => Handled::End(Ok(reply)),
+            Answer::Failed { error } => Handled::End(Err(failed(on, &error))),
+            _ => Handled::Strange("the result of a check"),
+        };
+        let within = match &call {
+            CheckCall::Start(images) => CHECK_MAX + Duration::from_secs(images.len() as u64),
+            CheckCall::Connect(..) | CheckCall::Serve(..) | CheckCall::End(_) => CHECK_MAX,
+            _ => QUESTION_MAX,
+        };
+        let call = Call::Check(Box::new(call));
+        self.request(on, Purpose::Look, &call, scaled(within), &mut on_answer)
+            .await
     }
 
     async fn probe(&self, on: &NodeName, question: PortQuestion) -> Result<Vec<Probe>, HostError> {

@@ -49,7 +49,7 @@ pub fn serve() {
         match call {
             Call::Report(_) => answer(&Answer::Report(Box::new(report()))),
             Call::Ports(_) => answer(&Answer::Ports(Vec::new())),
-            Call::Drill(_) => answer(&Answer::Done),
+            Call::Check(_) | Call::Drill(_) => answer(&Answer::Done),
             Call::Images(_) => answer(&Answer::Images([].into())),
             Call::Claim(claim) => {
                 // One from the time in which the session was idle.

@@ -14,6 +14,7 @@ use quorate_plan::{
     control_plane::certificates::{Question, Reply},
     guard::admit::Recipient,
     observation::{Fencing, HostReport, InfraView, Power, Target},
+    protocol::check::{CheckCall, CheckReply},
     protocol::wire::{ImageQuestion, Outcome, PortQuestion},
     spec::ports::Probe,
 };
@@ -370,6 +371,24 @@ impl Hosts for MemoryHosts {
         _: quorate_plan::MemberId,
     ) -> Result<(), HostError> {
         Ok(())
+    }
+
+    async fn check(&self, on: &NodeName, call: CheckCall) -> Result<CheckReply, HostError> {
+        self.0.alive().await;
+        let mut inner = self.0.shared.now();
+        if inner.silent(on) {
+            return Err(unreachable(on, "no answer"));
+        }
+        Ok(match call {
+            CheckCall::ReadBaseline => {
+                CheckReply::Baseline(inner.baselines.get(on).cloned().flatten())
+            }
+            CheckCall::KeepBaseline(baseline) => {
+                inner.baselines.insert(on.clone(), baseline);
+                CheckReply::Trials(Vec::new())
+            }
+            call => inner.world.check(on, call),
+        })
     }
 
     async fn probe(&self, _on: &NodeName, question: PortQuestion) -> Result<Vec<Probe>, HostError> {

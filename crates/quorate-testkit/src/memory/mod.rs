@@ -52,6 +52,8 @@ struct Inner {
     /// Results of completed tasks, until the operator asks for them.
     ends: BTreeMap<u64, Result<Outcome, ActError>>,
     jobs_begun: u64,
+    /// What hosts keep for the gate of rolling operations.
+    baselines: BTreeMap<NodeName, Option<quorate_plan::protocol::check::Baseline>>,
     /// Number of effects that all operators requested so far.
     effects: u64,
     /// Hosts that do not respond to operators, each until that time.
@@ -112,6 +114,7 @@ impl Shared {
             jobs: BTreeMap::new(),
             ends: BTreeMap::new(),
             jobs_begun: 0,
+            baselines: BTreeMap::new(),
             effects: 0,
             unreachable: BTreeMap::new(),
             stale: BTreeMap::new(),

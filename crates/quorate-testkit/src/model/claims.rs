@@ -167,6 +167,14 @@ impl Seam for Gates<'_> {
         unreachable!("a fence is taken without a look")
     }
 
+    async fn check(
+        &self,
+        _on: &NodeName,
+        _call: quorate_plan::protocol::check::CheckCall,
+    ) -> Result<quorate_plan::protocol::check::CheckReply, HostError> {
+        unreachable!("taking the lock checks nothing")
+    }
+
     async fn probe(
         &self,
         _on: &NodeName,

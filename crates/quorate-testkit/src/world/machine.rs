@@ -70,6 +70,8 @@ pub struct Hardware {
     pub closed_ports: BTreeSet<u16>,
     /// The network delivers no other address to it than its own.
     pub has_fixed_address: bool,
+    /// What `status` and `check` find there, as `set` in scripts names it.
+    pub faults: BTreeMap<String, String>,
     /// Whether apt and dnf are missing.
     pub lacks_package_manager: bool,
     /// Whether SELinux is enforcing.
@@ -112,6 +114,7 @@ impl Default for Hardware {
             system: None,
             closed_ports: BTreeSet::new(),
             has_fixed_address: false,
+            faults: BTreeMap::new(),
             lacks_etcdutl: false,
             lacks_package_manager: false,
             enforces_selinux: false,

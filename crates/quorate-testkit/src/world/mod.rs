@@ -7,6 +7,7 @@
 pub mod act;
 mod bootstrap;
 mod certificates;
+mod check;
 mod components;
 mod conversion;
 mod effects;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_base::escape;
 use quorate_exec::{
-    Environment, Hosts, Infra, JournalError, StopSignal, fence, observe,
+    Environment, Hosts, Infra, JournalError, StopSignal, check, fence, observe,
     operation::{Ending, Frontend, Planned, Ran, dns_follow_up, dns_spread, operate},
     settle,
 };
@@ -85,6 +85,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
 ) -> Result<(), Failure> {
     let interrupts = console.interrupts()?;
     let journals = cluster.state().runs();
+    let creates = quorate_plan::planner::creates_cluster(intent, &planned.seen);
     let ending = {
         let mut terminal = Terminal {
             cluster,
@@ -99,6 +100,12 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         interrupts.interruptible(operation).await??
     };
     let mut prefix = String::new();
+    let checks = matches!(ending, Ending::Ran(_))
+        && (creates
+            || matches!(
+                intent.goal,
+                Goal::Convert { .. } | Goal::Replace { .. } | Goal::Restore { .. }
+            ));
     let (mut seen, may_improve) = match ending {
         Ending::NothingToDo(planned) => {
             prefix = format!("{}: ", name(intent, console));
@@ -139,6 +146,9 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         for kept in show::backup::kept_nodes(&cluster.path, &intent.spec, &seen) {
             console.warn(kept);
         }
+    }
+    if checks {
+        Box::pin(say_check(intent, world, &seen, console)).await?;
     }
     let follow_up = Box::pin(dns_follow_up(world, intent, &seen));
     if let Some((intent, planned)) = interrupts.interruptible(follow_up).await? {
@@ -198,6 +208,39 @@ pub(super) async fn end_follow_up<H: Hosts, I: Infra>(
     };
     console.say(DNS_ON_ONE_NODE);
     Box::pin(run(cluster, &intent, yes, world, planned, console, reach)).await
+}
+
+/// Uses the cluster as `quorate check` does. What fails is a warning, because the operation itself is complete.
+async fn say_check<H: Hosts, I: Infra>(
+    intent: &Intent,
+    world: &Environment<H, I>,
+    seen: &Observation,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (spec, interrupts) = (&intent.spec, console.interrupts()?);
+    console.say("checking that the cluster works:");
+    let checked = check::run(&world.hosts, spec, seen, check::sample(spec, seen), true);
+    let checked = interrupts.interruptible(checked).await?;
+    console.ask(show::check::lines(spec, &checked));
+    let (known, checked) = (assess(intent, seen).problems, Some(Box::new(checked)));
+    for problem in assess(
+        intent,
+        &Observation {
+            checked,
+            ..seen.clone()
+        },
+    )
+    .problems
+    {
+        if problem.cause.is_none() && !known.iter().any(|one| one.what == problem.what) {
+            console.warn(format!(
+                "{}: {}; `quorate check` tries again",
+                problem.on,
+                escape::line(&problem.what)
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn say_health(

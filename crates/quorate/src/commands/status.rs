@@ -5,8 +5,8 @@ mod report;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_exec::{fence, observe_patiently};
-use quorate_plan::assessment::assess;
+use quorate_exec::{check, fence, observe_patiently};
+use quorate_plan::{Goal, advice::advise, assessment::assess};
 
 use super::backup::recipients::Access;
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     console::Console,
     exit::Exit,
     failure::Failure,
-    reach::Reach,
+    reach::{Reach, wanted},
     show::{assessment, json},
 };
 
@@ -39,7 +39,27 @@ pub struct Arguments {
     report: Option<PathBuf>,
 }
 
-/// Runs the command.
+/// Use the cluster as a user would, and show its health. Safe in production.
+///
+/// Besides everything that `status` checks, a new pod has to start on each node, reach pods on other nodes, resolve a name, reach a Service, and
+/// respond to `logs` and `exec`. Each API server has to accept the tokens of the others. The pods use the image `pause` in a namespace of their own,
+/// which is deleted afterwards. What a policy, taint or quota forbids is not checked.
+///
+/// Exit codes: 0 healthy, 10 degraded, 11 quorum lost, 12 no cluster yet, 5 unknown.
+#[derive(Debug, Args)]
+#[command(before_help = "\
+Examples:
+  quorate check -f demo.yaml
+  quorate check --all -o json | jq .observation.checked")]
+pub struct CheckArguments {
+    /// Start a pod on every node, and not on at most eight workers besides the control plane.
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    status: Arguments,
+}
+
+/// Runs `quorate status`.
 ///
 /// # Errors
 /// If the cluster is not healthy, after its state was printed.
@@ -48,13 +68,56 @@ pub async fn run(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
+    Box::pin(show(arguments, None, console, reach)).await
+}
+
+/// Runs `quorate check`.
+///
+/// # Errors
+/// Like [`run`].
+pub async fn check(
+    arguments: &CheckArguments,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
+    Box::pin(show(&arguments.status, Some(arguments), console, reach)).await
+}
+
+async fn show(
+    arguments: &Arguments,
+    checks: Option<&CheckArguments>,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
     let cluster = reach.cluster_file(&arguments.file.file, console)?;
     let intent = cluster.intent_for_looking()?;
     let world = reach.world(&cluster, &intent).await?;
-    let seen = observe_patiently(&world, &intent).await;
+    let mut seen = observe_patiently(&world, &intent).await;
+    let spec = &intent.spec;
+    // Without its bundle, this machine cannot plan.
+    let ((), applied) = tokio::join!(
+        check::standbys(&world.hosts, spec, &mut seen),
+        wanted(&cluster, Goal::Converge, &[], reach)
+    );
+    if let Some(checks) = checks {
+        let nodes = if checks.all {
+            check::ready_nodes(spec, &seen)
+        } else {
+            check::sample(spec, &seen)
+        };
+        console.say(format!(
+            "starting a pod on {}",
+            crate::show::counted(nodes.len(), "node")
+        ));
+        seen.checked = Some(Box::new(
+            Box::pin(check::run(&world.hosts, spec, &seen, nodes, true)).await,
+        ));
+    }
     let mut judged = assess(&intent, &seen);
     if fence::blocks(&world, &seen, &intent) {
         judged.wait_for_lock();
+    } else if let Ok(applied) = &applied {
+        advise(applied, &seen, &mut judged);
     }
     let access = Access::of(&cluster, &seen);
     let status = assessment::Status {

@@ -111,8 +111,14 @@ pub fn verdict(
     if let (Some(voters), Some(healthy)) = (assessment.voters, assessment.healthy_voters) {
         out += &format!("  etcd: {}, {healthy} healthy\n", counted(voters, "voter"));
     }
-    out += &timers(&intent.spec, seen);
-    if let Some(line) = pending::settings(&intent.spec, seen) {
+    let is_noticed = |line: &pending::Pending| {
+        assessment
+            .notices
+            .iter()
+            .any(|one| one.what == line.to_string())
+    };
+    out += &timers(&intent.spec, seen, is_noticed);
+    if let Some(line) = pending::settings(&intent.spec, seen).filter(|line| !is_noticed(line)) {
         out += &format!("  {line}\n");
     }
     let because = match assessment.weakest_role() {
@@ -199,7 +205,11 @@ pub fn notice(notice: &Notice) -> String {
 }
 
 /// etcd's timers, unless they were left at their defaults, and whether `tune` has anything to do.
-fn timers(spec: &Spec, seen: &Observation) -> String {
+fn timers(
+    spec: &Spec,
+    seen: &Observation,
+    is_noticed: impl Fn(&pending::Pending) -> bool,
+) -> String {
     let manifests = || {
         spec.control_plane
             .keys()
@@ -214,8 +224,8 @@ fn timers(spec: &Spec, seen: &Observation) -> String {
     }
     let current: Vec<String> = current.iter().map(EtcdTimers::to_string).collect();
     let advice = match pending::timers(spec, seen) {
-        Ok(None) => String::new(),
-        Ok(Some(line)) => format!("\n  {line}"),
+        Ok(Some(line)) if !is_noticed(&line) => format!("\n  {line}"),
+        Ok(_) => String::new(),
         Err(_) => "; `auto` has no measurement of all members yet".to_owned(),
     };
     format!("  etcd timers: {}{advice}\n", current.join(" and "))
@@ -266,6 +276,13 @@ pub fn text(
     let mut out = verdict(intent, seen, assessment, paint);
     if let Some(warning) = Support::of(&intent.spec, seen).and_then(|support| support.warning()) {
         out += &format!("  {warning}\n");
+    }
+    match &seen.checked {
+        Some(checked) => out += &super::check::lines(&intent.spec, checked),
+        None if assessment.health == Health::Healthy => {
+            out += "  not tried: new pods, their network and logs; `quorate check` does\n"
+        }
+        None => {}
     }
     out.push('\n');
     out += &hosts(intent, seen).text(columns);

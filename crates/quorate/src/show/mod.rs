@@ -4,6 +4,7 @@ pub mod adoption;
 pub mod assessment;
 pub mod backup;
 pub mod bundle;
+pub mod check;
 pub mod conversion;
 pub mod details;
 pub mod infra;

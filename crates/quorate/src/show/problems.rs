@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate_base::escape;
-use quorate_plan::assessment::{Assessment, Next};
+use quorate_plan::assessment::{Assessment, Next, ProblemKind};
 
 use crate::console::{Paint, Style};
 
@@ -28,13 +28,24 @@ pub fn text(assessment: &Assessment, file: &Path, paint: Paint) -> String {
         for other in consequences.by_ref().take(CONSEQUENCES_MAX) {
             out += &format!("    so: {}: {}\n", other.on, escape::text(&other.what));
         }
-        if let more @ 1.. = consequences.count() {
-            out += &format!("    and {more} more, which `quorate status -o json` lists\n");
+        let hidden = Vec::from_iter(consequences.map(|other| other.code));
+        if let more @ 1.. = hidden.len() {
+            let is_trial =
+                |code| [ProblemKind::CheckFails, ProblemKind::PodNetworkFails].contains(code);
+            let command = if hidden.iter().any(is_trial) {
+                "check"
+            } else {
+                "status"
+            };
+            out += &format!("    and {more} more, which `quorate {command} -o json` lists\n");
         }
         if causes
             .peek()
             .is_none_or(|(_, following)| following.next != problem.next)
         {
+            if let Some(why) = &problem.instead {
+                out += &format!("    {}\n", escape::line(why));
+            }
             out += &format!(
                 "    {} {}\n",
                 paint.paint(Style::Bold, "next:"),

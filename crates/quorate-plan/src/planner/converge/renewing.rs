@@ -80,7 +80,19 @@ impl Convergence<'_> {
     }
 
     fn renewal(&self, node: &NodeName) -> Step {
-        self.host(node, self.installed(node).into(), Reason::Outdated)
+        let wanted = self.installed(node);
+        let own = self
+            .seen
+            .host(node)
+            .and_then(|facts| facts.components.get());
+        let is_the_same = matches!(own, Ok(Some(own))
+            if own.bundle == wanted.bundle && own.configuration == wanted.runtime.digest(wanted.packages.as_ref()));
+        let because = match (is_the_same, wanted.replaces.is_empty()) {
+            (false, _) => Reason::Outdated,
+            (true, true) => Reason::Altered,
+            (true, false) => Reason::Asked,
+        };
+        self.host(node, wanted.into(), because)
     }
 }
 
