@@ -143,7 +143,7 @@ fn stage(paths: &Paths, node: &NodeName, giver: &NodeName, set: &CaSet) -> Resul
             && facts::usable::is_pem(&paths.pki(name))?
         {
             return Err(Refusal::ForeignAuthority {
-                what: "certificate authority or service account key".to_owned(),
+                files: vec![(*name).to_owned()],
                 node: node.clone(),
                 other: giver.clone(),
             }

@@ -448,10 +448,7 @@ pub(super) fn one_authority<'a>(
             return Err(Refusal::ForeignAuthority {
                 node: node.clone(),
                 other: first.clone(),
-                what: match files.is_empty() {
-                    true => "certificate authority".to_owned(),
-                    false => files.join(" and "),
-                },
+                files: files.into_iter().map(Into::into).collect(),
             });
         }
     }
@@ -463,7 +460,7 @@ pub(super) fn one_authority<'a>(
             return Err(Refusal::ForeignAuthority {
                 node: node.clone(),
                 other: first.clone(),
-                what: "certificate authority".to_owned(),
+                files: Vec::new(),
             });
         }
     }

@@ -98,9 +98,12 @@ macro_rules! refusal_table {
         node: NodeName,
         /// The node that it was compared with.
         other: NodeName,
-        /// What differs.
-        what: String,
-    } => "{node} has another {what} than {other}";
+        /// The files that differ, if they are known.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        files: Vec<String>,
+    } =>
+        "{node} has another {} than {other}",
+        if files.is_empty() { "certificate authority".to_owned() } else { files.join(" and ") };
 
     /// The host does not meet the requirements of a node.
     UnfitHost = "unfit-host", accepted; Settles {
