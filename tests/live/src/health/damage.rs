@@ -61,7 +61,7 @@ const KINDS: [(&str, &str); 7] = [
 
 /// A pod that borrows its programs from the host, and returns a large page.
 const POD: &str = r#"{ apiVersion: v1, kind: Pod, metadata: { name: NAME, labels: { user: NODE } }, spec: { terminationGracePeriodSeconds: 0, nodeName: NODE,
-  containers: [{ name: c, image: IMAGE, command: [/usr/bin/perl, -MIO::Socket::INET, -e, "$s = IO::Socket::INET->new(LocalPort => 80, Listen => 9); while ($c = $s->accept) { print $c q(x) x 20000; close $c }"],
+  containers: [{ name: c, image: IMAGE, command: [/usr/bin/perl, -MIO::Socket::INET, -e, "$s = IO::Socket::INET->new(LocalPort => 8080, Listen => 9); while ($c = $s->accept) { print $c q(x) x 20000; close $c }"],
     volumeMounts: [{ name: usr, mountPath: /usr }, { name: lib, mountPath: /lib }, { name: lib64, mountPath: /lib64 }] }],
   volumes: [{ name: usr, hostPath: { path: /usr } }, { name: lib, hostPath: { path: /usr/lib } }, { name: lib64, hostPath: { path: /usr/lib64 } }] } }"#;
 
@@ -77,13 +77,14 @@ fn works(stage: &Stage, cluster: &Cluster, node: &str) -> Result<bool> {
         r#"k="timeout 30 kubectl --server https://{}:6443"
         $k delete pod,service -l user --force >/dev/null 2>&1
         $k create -f - <<'END'
+---
 {}
 ---
 {}
 END
-        $k expose pod near --port 80; $k wait --for condition=Ready --timeout 20s pod/near pod/far; $k logs far
+        $k expose pod near --port 8080; $k wait --for condition=Ready --timeout 20s pod/near pod/far; $k logs far
         address() {{ $k get pod $1 -o jsonpath={{.status.podIP}}; }}
-        page() {{ for try in 1 2 3; do $k exec $1 -- /usr/bin/timeout 3 /usr/bin/bash -c "test \$(/usr/bin/wc -c </dev/tcp/$2/80) = 20000" && return; done; false; }}
+        page() {{ for try in 1 2 3; do $k exec $1 -- /usr/bin/timeout 3 /usr/bin/bash -c "test \$(/usr/bin/wc -c </dev/tcp/$2/8080) = 20000" && return; done; false; }}
         page far $(address near); page near $(address far); page far near.default.svc.cluster.local."#,
         cluster.hosts.address("cp-1")?,
         pod("near", "cp-1"),
