@@ -274,7 +274,7 @@ impl ClusterSettings {
     pub fn kubelet_patch(&self, own: MachineKind) -> String {
         let mut out = own.cgroup.kubelet_settings();
         if self.adopted.is_none() {
-            // Permission for swap is not taken back: the owner may have given it.
+            // Swap stays allowed, because the owner may have allowed it.
             out.push_str(if own.swap { "failSwapOn: false\n" } else { "" });
             out.push_str(match (self.kind.shared_disk, own.shared_disk) {
                 (false, true) => SHARED_DISK,
