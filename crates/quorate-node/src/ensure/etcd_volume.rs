@@ -22,6 +22,7 @@ use crate::{
         self,
         etcd_volume::{DATA, KIND, LABEL, MARK, NOTE, Note, TOP, UNITS, lasting, signatures, view},
     },
+    runtime::own_files,
     system::{
         archive_dir::ArchiveDir,
         command::Command,
@@ -62,7 +63,17 @@ async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(),
     let uuid = uuid_of(work, &path).await?;
     let in_place = matches!(volume.content, VolumeContent::InPlace { .. });
     let [(top, top_text), (data, data_text), (drop_in, drop_in_text)] = lasting(&uuid);
-    write_unit(work.paths, top, &top_text)?;
+    // A unit that names another file system must not be started.
+    match in_place {
+        true => write_unit(work.paths, top, &top_text)?,
+        false => own_files::write_needed(
+            work.paths,
+            work.node,
+            &own_files::unit(top),
+            &top_text,
+            "it has to mount etcd's disk",
+        )?,
+    }
     work.systemctl(&["daemon-reload"]).await?;
     if !in_place {
         work.systemctl(&["start", top]).await?;
@@ -73,7 +84,7 @@ async fn ensure(work: &Work<'_>, node: &Peer, device: &EtcdDevice) -> Result<(),
     {
         if !in_place {
             work.systemctl(&["stop", top]).await?;
-            durable::remove(&work.paths.unit(top))?;
+            own_files::remove(work.paths, own_files::unit(top))?;
             work.systemctl(&["daemon-reload"]).await?;
         }
         return Err(refused(node, &volume, format!("the disk of {there}")));
@@ -166,7 +177,14 @@ async fn uuid_of(work: &Work<'_>, device: &Path) -> Result<String, ActionError> 
 }
 
 fn write_unit(paths: &Paths, name: &str, text: &str) -> Result<(), FileError> {
-    durable::write_if_different(&paths.unit(name), text.as_bytes(), 0o644).map(drop)
+    own_files::write(paths, own_files::unit(name), text, 0o644).map(drop)
+}
+
+/// Writes the units of the file system that this host uses, if it has one.
+pub(super) fn write_units(paths: &Paths) -> Result<(), FileError> {
+    let note = durable::read_json::<Note>(&paths.state(NOTE))?;
+    let mut units = note.into_iter().flat_map(|note| lasting(&note.uuid));
+    units.try_for_each(|(name, text)| write_unit(paths, name, &text))
 }
 
 /// Checks that the correct volume is mounted. systemd only reports that a mount exists.

@@ -316,6 +316,29 @@ async fn what_was_interrupted_goes_on() {
 }
 
 #[tokio::test]
+async fn the_owners_mount_options_stay() {
+    if !is_inside("the_owners_mount_options_stay") {
+        return;
+    }
+    let (host, unit) = (
+        Host::new(),
+        "/etc/systemd/system/var-lib-quorate-etcd.mount",
+    );
+    host.ensure().await.unwrap();
+    let edited = host
+        .machine
+        .read(unit)
+        .replace("noatime", "noatime,discard");
+    host.machine.write(unit, &edited);
+    assert!(in_place(&host.sees().await));
+    host.ensure().await.unwrap();
+    assert_eq!(host.machine.read(unit), edited);
+    host.machine
+        .write(unit, edited.replace("by-uuid/", "by-uuid/0"));
+    assert!(!in_place(&host.sees().await));
+}
+
+#[tokio::test]
 async fn what_anybody_could_want_back_is_refused() {
     if !is_inside("what_anybody_could_want_back_is_refused") {
         return;

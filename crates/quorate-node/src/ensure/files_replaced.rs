@@ -2,10 +2,13 @@
 
 use quorate_plan::{Permit, state};
 
-use super::{Act, Work, backups_scheduled, guarded, shared_address};
+use super::{Act, Work, backups_scheduled, etcd_volume, guarded, prepared, shared_address};
 use crate::{
-    error::ActionError, facts::broken_files::GUARD, network::shared_address::BALANCER_UNIT,
+    error::ActionError,
+    facts::{broken_files::GUARD, etcd_volume::DROP_IN},
+    network::{old_address, shared_address::BALANCER_UNIT},
     runtime::own_files,
+    system::hosts_file,
 };
 
 impl Act for state::FilesReplaced {
@@ -33,6 +36,15 @@ impl Act for state::FilesReplaced {
             && !own.binary.is_empty()
         {
             backups_scheduled::write_units(paths, &own.schedule, &own.binary)?;
+        }
+        if has("etcd.mount") || has(DROP_IN) {
+            etcd_volume::write_units(paths)?;
+        }
+        if has(hosts_file::UNIT) {
+            prepared::set_names(paths, work.node, &hosts_file::look(paths)?)?;
+        }
+        if has(old_address::UNIT) {
+            old_address::write_unit(paths)?;
         }
         work.systemctl(&["daemon-reload"]).await?;
         if let Some(own) = facts

@@ -1,8 +1,8 @@
 //! Ensures that the host has the cluster's ownership marker, kernel settings and managed lines in `/etc/hosts`.
 
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, net::IpAddr};
 
-use quorate_plan::{Permit, observation::HostMark, refusal::Refusal, state};
+use quorate_plan::{NodeName, Permit, observation::HostMark, refusal::Refusal, state};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
         machine::{SYSCTL_FILE, parse_sysctls, sysctl, sysctl_path},
         system::{BRIDGE_MODULE, MODULES_FILE, has_bridge_module},
     },
+    runtime::{edited::HEAD, own_files},
     system::{
         command::Command,
         durable::{self, FileError},
@@ -29,9 +30,34 @@ impl Act for state::Prepared {
         place_mark(work.paths, mark)?;
         modules(work, sysctls).await?;
         settings(work.paths, sysctls)?;
-        hosts_file::ensure(work.paths, names)?;
-        Ok(())
+        set_names(work.paths, work.node, names)
     }
+}
+
+/// Writes exactly these names into `/etc/hosts`, and keeps them across boots.
+pub(super) fn set_names(
+    paths: &Paths,
+    node: &NodeName,
+    names: &BTreeMap<String, IpAddr>,
+) -> Result<(), ActionError> {
+    let (unit, link) = (
+        own_files::unit(hosts_file::UNIT),
+        paths.at(hosts_file::UNIT_LINK),
+    );
+    if let Some(text) = hosts_file::boot_unit(paths, names) {
+        let why = "the names that it restores in /etc/hosts have changed";
+        own_files::write_needed(paths, node, &unit, &format!("{HEAD}{text}"), why)?;
+        if !link.is_symlink() {
+            fs::create_dir_all(paths.unit("multi-user.target.wants"))
+                .and_then(|()| std::os::unix::fs::symlink(paths.at(&unit), &link))
+                .map_err(FileError::new("create", &link))?;
+        }
+    } else {
+        durable::remove(&link)?;
+        own_files::remove(paths, unit)?;
+    }
+    hosts_file::ensure(paths, names)?;
+    Ok(())
 }
 
 fn place_mark(paths: &Paths, mark: &HostMark) -> Result<(), ActionError> {

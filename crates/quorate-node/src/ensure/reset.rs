@@ -21,7 +21,6 @@ use crate::{
         archive_dir::ArchiveDir,
         command::{self, Command, Tools},
         durable::{self, FileError},
-        hosts_file,
         mounts::{self, Mounts, Uses},
         paths::Paths,
         removal, shown,
@@ -87,7 +86,7 @@ impl Act for state::Reset {
         for folder in STATE {
             removal::remove_folder(&work.paths.at(folder))?;
         }
-        hosts_file::ensure(work.paths, &[].into())?;
+        super::prepared::set_names(work.paths, work.node, &[].into())?;
         guarded::lift(work).await?;
         restore::forget(work).await?;
         super::upgrade::forget(work.paths)?;

@@ -5,8 +5,11 @@ use std::{collections::BTreeMap, fs};
 use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_plan::observation::Firewall;
 
-use super::packages::Format;
-use crate::{facts, network::packets, programs::binary, system::hosts_file, testing};
+use super::{packages::Format, prepared::set_names};
+use crate::{
+    facts, network::old_address, network::packets, programs::binary, runtime::own_files,
+    system::hosts_file, testing,
+};
 
 #[test]
 fn units_use_nothing_below_var_lib_directly_with_selinux() {
@@ -65,7 +68,7 @@ fn only_a_host_with_cloud_init_gets_a_unit_for_its_names() {
     let machine = testing::machine();
     let names = BTreeMap::from([("api.demo".to_owned(), [10, 0, 0, 9].into())]);
     let has_unit = || {
-        hosts_file::ensure(&machine.paths, &names).unwrap();
+        set_names(&machine.paths, &"w-1".parse().unwrap(), &names).unwrap();
         machine.paths.unit("quorate-hosts.service").exists()
     };
     assert!(!has_unit());
@@ -73,4 +76,51 @@ fn only_a_host_with_cloud_init_gets_a_unit_for_its_names() {
     assert!(has_unit());
     fs::remove_file(machine.paths.at("/etc/cloud/cloud.cfg")).unwrap();
     assert!(!has_unit());
+}
+
+#[test]
+fn an_edited_unit_stays_but_does_not_restore_outdated_names() {
+    let (machine, node) = (testing::machine(), "w-1".parse().unwrap());
+    let set = |last| {
+        set_names(
+            &machine.paths,
+            &node,
+            &[("api.demo".to_owned(), [10, 0, 0, last].into())].into(),
+        )
+    };
+    let unit = "/etc/systemd/system/quorate-hosts.service";
+    machine.write("/etc/cloud/cloud.cfg", "");
+    set(9).unwrap();
+    let edited = machine.read(unit).replace("[Service]", "[Service]\nNice=1");
+    machine.write(unit, &edited);
+    set(9).unwrap();
+    let refusal = set(8).unwrap_err().to_string();
+    assert!(refusal.contains(unit), "{refusal}");
+    assert_eq!(machine.read(unit), edited);
+}
+
+#[test]
+fn units_without_a_record_are_told_from_edited_ones_and_from_those_of_others() {
+    let machine = testing::machine();
+    let paths = &machine.paths;
+    machine.write("/etc/cloud/cloud.cfg", "");
+    let names = [("api.demo".to_owned(), [10, 0, 0, 9].into())].into();
+    set_names(paths, &"w-1".parse().unwrap(), &names).unwrap();
+    old_address::write_unit(paths).unwrap();
+    let mut units = vec![hosts_file::UNIT, old_address::UNIT];
+    for (name, text) in facts::etcd_volume::lasting("12-34") {
+        machine.write(&format!("/etc/systemd/system/{name}"), text);
+        units.push(name);
+    }
+    fs::remove_file(paths.state("written.json")).unwrap();
+    for (count, name) in units.iter().enumerate() {
+        assert_eq!(own_files::all_edited(paths).unwrap().len(), count, "{name}");
+        let file = format!("/etc/systemd/system/{name}");
+        machine.write(&file, machine.read(&file) + "X-Owner=1\n");
+    }
+    machine.write(
+        "/etc/systemd/system/var-lib-etcd.mount",
+        "[Mount]\nWhat=/dev/sdb\n",
+    );
+    assert_eq!(own_files::all_edited(paths).unwrap().len(), units.len() - 1);
 }

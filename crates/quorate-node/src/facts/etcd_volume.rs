@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::{ETCD_DATA, in_time, patience};
 use crate::{
     error::ActionError,
+    runtime::{edited::HEAD, own_files},
     system::{
         command::{Command, Tools},
         durable::{self, FileError},
@@ -80,7 +81,7 @@ pub(crate) fn lasting(uuid: &str) -> [(&'static str, String); 3] {
         "systemd-fsck@dev-disk-by\\x2duuid-{}.service",
         uuid.replace('-', "\\x2d")
     );
-    let head = "# Written by Quorate; changes are overwritten.\n[Unit]\n";
+    let head = format!("{HEAD}[Unit]\n");
     let installed = "\n[Install]\nWantedBy=multi-user.target\n";
     [
         (
@@ -104,6 +105,20 @@ pub(crate) fn lasting(uuid: &str) -> [(&'static str, String); 3] {
             ),
         ),
     ]
+}
+
+/// Whether a unit mounts, or waits for, what Quorate's does. Its owner may have changed the rest, such as the options.
+fn serves(now: &str, own: &str) -> bool {
+    let places = |text| {
+        let names_place = |line: &&str| {
+            ["What=", "Where=", "RequiresMountsFor="]
+                .iter()
+                .any(|key| line.starts_with(key))
+        };
+        Vec::from_iter(own_files::effective(text).filter(names_place))
+    };
+    let known = places(now);
+    places(own).iter().all(|line| known.contains(line))
 }
 
 /// The link that makes systemd start a unit at boot.
@@ -184,7 +199,10 @@ fn own_volume(paths: &Paths) -> Result<OwnVolume, FileError> {
         Some(note) => {
             let mut all = UNITS.into_iter().all(|unit| at_boot(paths, unit));
             for (path, text) in lasting(&note.uuid) {
-                all &= durable::read_text(&paths.unit(path))?.as_ref() == Some(&text);
+                all &= serves(
+                    &durable::read_text(&paths.unit(path))?.unwrap_or_default(),
+                    &text,
+                );
             }
             all
         }

@@ -12,16 +12,17 @@ use serde_json::Value;
 use crate::{
     error::ActionError,
     network::packets,
+    runtime::own_files,
     system::{
         command::{Command, TOOL_WITHIN, Tools, installed},
-        durable,
+        durable::{self, FileError},
         paths::Paths,
         shown,
     },
 };
 
 const TABLE: &str = "quorate-old-address";
-const UNIT: &str = "quorate-old-address.service";
+pub(crate) const UNIT: &str = "quorate-old-address.service";
 const RULES: &str = "old-address.nft";
 const NOTE: &str = "old-address.json";
 
@@ -135,7 +136,7 @@ pub(crate) async fn set(
         )
     })?;
     durable::write_if_different(&paths.state(RULES), text.as_bytes(), 0o600)?;
-    durable::write_if_different(&paths.unit(UNIT), unit(paths).as_bytes(), 0o644)?;
+    write_unit(paths)?;
     for args in [
         ["daemon-reload"].as_slice(),
         &["enable", UNIT],
@@ -157,7 +158,7 @@ pub(crate) async fn lift(paths: &Paths, tools: &Tools) -> Result<(), ActionError
     if paths.unit(UNIT).exists() {
         let stop = Command::new("systemctl", TOOL_WITHIN).args(["disable", "--now", UNIT]);
         tools.run(stop).await?;
-        durable::remove(&paths.unit(UNIT))?;
+        own_files::remove(paths, own_files::unit(UNIT))?;
         let reload = Command::new("systemctl", TOOL_WITHIN).arg("daemon-reload");
         tools.run(reload).await?;
     }
@@ -206,9 +207,11 @@ pub(crate) fn rules(rule: &OldAddressRule) -> Option<String> {
     ))
 }
 
-fn unit(paths: &Paths) -> String {
+/// Writes the unit that loads the rules at boot.
+pub(crate) fn write_unit(paths: &Paths) -> Result<(), FileError> {
     let description = "Who comes by the old address of this cluster's API";
-    packets::unit(paths, description, RULES, TABLE)
+    let text = packets::unit(paths, description, RULES, TABLE);
+    own_files::write(paths, own_files::unit(UNIT), &text, 0o644).map(drop)
 }
 
 #[cfg(test)]

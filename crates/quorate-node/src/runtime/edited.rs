@@ -178,7 +178,7 @@ fn settings(path: &Path, text: &str) -> Option<BTreeSet<(String, String)>> {
     let mut found = BTreeSet::new();
     if path.extension().is_some_and(|end| end == "toml") {
         add(&mut found, "", &toml::from_str(text).ok()?);
-    } else {
+    } else if path.extension().is_none_or(|end| end != "asc") {
         let pairs = text
             .lines()
             .filter_map(|line| line.trim().split_once(['=', ' ']));

@@ -4,20 +4,31 @@
 use std::path::{Path, PathBuf};
 
 use quorate_base::sha256::{Digest as _, Sha256};
-use quorate_plan::derived::edited::Edited;
+use quorate_plan::{NodeName, Refusal, derived::edited::Edited};
 
 use super::{
     edited::{differences, is_configuration, last_written, record, text, written},
     installed::{Installed, InstalledFile},
 };
-use crate::system::{
-    archive_dir::ArchiveDir,
-    durable::{self, FileError},
-    paths::Paths,
+use crate::{
+    error::ActionError,
+    system::{
+        archive_dir::ArchiveDir,
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// The units that releases up to 0.2.0 wrote without a record, each with its [`fingerprint`].
-const EARLIER: [(&str, &str); 4] = [
+const EARLIER: [(&str, &str); 9] = [
+    ("var-lib-quorate-etcd.mount", "3841ce8ebd6e1daf"),
+    ("var-lib-etcd.mount", "b88223fa610bab45"),
+    (
+        "kubelet.service.d/15-quorate-etcd-volume.conf",
+        "f569cfd2a988a435",
+    ),
+    ("quorate-hosts.service", "0c7f2c5142e6ef86"),
+    ("quorate-old-address.service", "68b2f281fbd06509"),
     ("quorate-lb.service", "0f004d5e7ade3a90"),
     ("quorate-backup.service", "ad181ae891cfafb8"),
     ("quorate-backup.timer", "307f6e99f2fae09e"),
@@ -28,7 +39,11 @@ const EARLIER: [(&str, &str); 4] = [
 ];
 
 /// Words of the lines in them that differ among hosts or releases.
-const VARYING: [&str; 6] = [
+const VARYING: [&str; 10] = [
+    "/by-uuid/",
+    "systemd-fsck@",
+    "StandardInputData=",
+    "old-address.nft",
     "/quorate-",
     "etcd-member.json",
     "OOMScoreAdjust=-900",
@@ -56,10 +71,10 @@ fn fingerprint(text: &str) -> String {
 
 fn names_repository(path: &Path) -> bool {
     path.extension()
-        .is_some_and(|end| end == "list" || end == "repo")
+        .is_some_and(|end| end == "list" || end == "repo" || end == "asc")
 }
 
-/// Whether this is the file of a package repository, and not lost.
+/// Whether this is the file or key of a package repository, and not lost.
 pub(crate) fn is_repository(paths: &Paths, path: &str) -> bool {
     names_repository(Path::new(path))
         && InstalledFile::of(&paths.at(path)).is_some_and(|file| file.size > 0)
@@ -70,7 +85,7 @@ pub(crate) fn is_recorded(paths: &Paths, path: &Path) -> Result<bool, FileError>
     Ok(last_written(paths, path)?.is_some())
 }
 
-/// Records the text that an earlier release has written.
+/// Lets a text count as Quorate's own, such as that of an earlier release.
 pub(crate) fn adopt(paths: &Paths, path: &Path, text: &str) -> Result<(), FileError> {
     record(paths, path, text)
 }
@@ -96,11 +111,13 @@ pub(crate) fn all_edited(paths: &Paths) -> Result<Edited, FileError> {
     let installed = Installed::read(paths)?
         .into_iter()
         .flat_map(|all| all.files.into_keys());
+    // Another tool may have mounted etcd's folder with a unit of the same name.
+    let is_ours = |path: &PathBuf| matches!(text(paths, path), Ok(Some(text)) if text.to_lowercase().contains("quorate"));
     let known = (written(paths)?
         .into_keys()
         .filter(|path| !is_configuration(path)))
     .chain(installed.filter(|path| names_repository(path)))
-    .chain(EARLIER.map(|(name, _)| unit(name)));
+    .chain(EARLIER.iter().map(|(name, _)| unit(name)).filter(is_ours));
     let mut found = Edited::new();
     for path in known {
         if is_edited(paths, &path)? {
@@ -132,12 +149,31 @@ pub(crate) fn write(
 }
 
 /// Whether an edit keeps a file from getting lines that Quorate has not asked for before.
-pub(crate) fn is_in_the_way(paths: &Paths, path: &Path, wanted: &str) -> Result<bool, FileError> {
+fn is_in_the_way(paths: &Paths, path: &Path, wanted: &str) -> Result<bool, FileError> {
     let known = [text(paths, path)?, last_written(paths, path)?]
         .map(Option::unwrap_or_default)
         .join("\n");
     let is_new = |line| effective(&known).all(|known| known != line);
     Ok(is_edited(paths, path)? && effective(wanted).any(is_new))
+}
+
+/// Writes a file that `node` needs for the reason `why`.
+///
+/// # Errors
+/// A refusal if an edit [is in the way](is_in_the_way).
+pub(crate) fn write_needed(
+    paths: &Paths,
+    node: &NodeName,
+    path: &Path,
+    wanted: &str,
+    why: &str,
+) -> Result<(), ActionError> {
+    if is_in_the_way(paths, path, wanted)? {
+        let (node, why, files) = (node.clone(), why.to_owned(), path.display().to_string());
+        return Err(Refusal::FileEdited { node, why, files }.into());
+    }
+    write(paths, path, wanted, 0o644)?;
+    Ok(())
 }
 
 /// Archives an edited file, and puts Quorate's last text there, if it has recorded one. Returns the place of the edited one.

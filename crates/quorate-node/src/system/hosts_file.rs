@@ -22,7 +22,7 @@ const END: &str = "# END quorate";
 const FILE: &str = "/etc/hosts";
 
 /// The unit that adds the block again, and the link that starts it at boot.
-const UNIT: &str = "quorate-hosts.service";
+pub(crate) const UNIT: &str = "quorate-hosts.service";
 pub(crate) const UNIT_LINK: &str =
     "/etc/systemd/system/multi-user.target.wants/quorate-hosts.service";
 
@@ -123,7 +123,6 @@ fn is_written(line: &str) -> bool {
 
 /// Writes exactly these names into the block. Returns whether it changed the file.
 pub(crate) fn ensure(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Result<bool, FileError> {
-    keep_across_boots(paths, names)?;
     let path = paths.at(FILE);
     let text = durable::read_text(&path)?.unwrap_or_default();
     if parse(&text) == *names {
@@ -144,19 +143,16 @@ fn has_cloud_init(paths: &Paths) -> bool {
     paths.at("/etc/cloud/cloud.cfg").exists()
 }
 
-/// With `manage_etc_hosts`, cloud-init replaces the file at every boot. The hypervisor may turn that on at any time.
-fn keep_across_boots(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Result<(), FileError> {
-    let (unit, link) = (paths.unit(UNIT), paths.at(UNIT_LINK));
+/// The unit that adds the block again, if this host needs one. With `manage_etc_hosts`, cloud-init replaces the file at every boot. The hypervisor may
+/// turn that on at any time.
+pub(crate) fn boot_unit(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Option<String> {
     if names.is_empty() || !has_cloud_init(paths) {
-        return [link, unit]
-            .iter()
-            .try_for_each(|file| durable::remove(file));
+        return None;
     }
     // In base64, no name can be read as a part of the unit or of its command.
     let block = BASE64_STANDARD.encode(edited("\n", names));
-    let text = format!(
-        "# Written by Quorate; changes are overwritten.\n\
-         [Unit]\n\
+    Some(format!(
+        "[Unit]\n\
          Description=Restores the name of the cluster's endpoint in {FILE} after cloud-init\n\
          After=cloud-init.service cloud-init-network.service\n\
          Before=kubelet.service\n\n\
@@ -166,14 +162,7 @@ fn keep_across_boots(paths: &Paths, names: &BTreeMap<String, IpAddr>) -> Result<
          ExecStart=/bin/sh -c 'grep -qxF \"{BEGIN}\" {FILE} || cat >>{FILE}'\n\n\
          [Install]\n\
          WantedBy=multi-user.target\n"
-    );
-    durable::write_if_different(&unit, text.as_bytes(), 0o644)?;
-    if !link.is_symlink() {
-        std::fs::create_dir_all(paths.unit("multi-user.target.wants"))
-            .and_then(|()| std::os::unix::fs::symlink(&unit, &link))
-            .map_err(FileError::new("create", &link))?;
-    }
-    Ok(())
+    ))
 }
 
 fn edited(text: &str, names: &BTreeMap<String, IpAddr>) -> String {

@@ -91,6 +91,7 @@ fn changed_by(
                 });
                 ends.extend(differs.then_some(KEEPALIVED));
             }
+            HostState::EtcdVolume(_) => ends.extend(["etcd.mount", "etcd-volume.conf"]),
             HostState::SharedAddressPeerRemoved(_) => ends.push(KEEPALIVED),
             HostState::BackupsScheduled(new) => {
                 if let (Some(schedule), Ok(Some(own))) = (&new.schedule, facts.backups.get()) {

@@ -10,11 +10,7 @@ use super::{
     runner::{Purpose, Runner, versions},
 };
 use crate::{
-    ensure::Work,
-    error::ActionError,
-    facts,
-    runtime::own_files,
-    system::{command::CommandError, durable},
+    ensure::Work, error::ActionError, facts, runtime::own_files, system::command::CommandError,
 };
 
 /// The package manager of this host.
@@ -102,7 +98,11 @@ impl<'a> Manager<'a> {
         fetches_key: bool,
     ) -> Result<(), ActionError> {
         let paths = self.work.paths;
-        let key_file = paths.at(self.format.key_file(repository.id));
+        let key_file = self.format.key_file(repository.id);
+        let why = format!("it needs the repository {}", repository.url);
+        let write = |file: &str, text: &str| {
+            own_files::write_needed(paths, self.work.node, file.as_ref(), text, &why)
+        };
         let key = match (&repository.key, self.format) {
             (Key::Given { text, .. }, _) => Some(text.clone()),
             (Key::Published(url), _) if !url.starts_with("https://") => {
@@ -114,7 +114,7 @@ impl<'a> Manager<'a> {
                     format!("set `{}.key`", repository.group),
                 ));
             }
-            (Key::Published(url), Format::Deb) if fetches_key || !key_file.exists() => {
+            (Key::Published(url), Format::Deb) if fetches_key || !paths.at(&key_file).exists() => {
                 let published = apt::fetch_key(&self.runner, repository, url).await?;
                 Some(renewal::to_install(&self.runner, repository, published).await?)
             }
@@ -122,7 +122,7 @@ impl<'a> Manager<'a> {
             (Key::Published(_), _) => None,
         };
         if let Some(key) = key {
-            durable::write_if_different(&key_file, key.as_bytes(), 0o644)?;
+            write(&key_file, &key)?;
         }
         let source = match self.format {
             Format::Deb => apt::source(repository),
@@ -132,16 +132,7 @@ impl<'a> Manager<'a> {
             "# Written by Quorate, which stops updating this file if you edit it.\n{source}"
         );
         let file = self.format.source_file(repository.id);
-        if own_files::is_in_the_way(paths, file.as_ref(), &text)? {
-            return Err(quorate_plan::Refusal::FileEdited {
-                node: self.work.node.clone(),
-                why: format!("it needs the repository {}", repository.url),
-                files: file,
-            }
-            .into());
-        }
-        own_files::write(paths, file, &text, 0o644)?;
-        Ok(())
+        write(&file, &text)
     }
 
     /// Fetches the package lists of all repositories.

@@ -9,11 +9,14 @@
 //! | apt with sqv | rejects those made after the expiry | rejects those made before the renewal |
 //! | rpm with Sequoia | rejects those made after the expiry | accepts all, but is not imported while rpm has the expired one |
 
+use std::path::PathBuf;
+
 use quorate_base::releases::KNOWN;
 
 use super::{Format, apt, dnf, openpgp::PublicKey, repository::Repository, runner::Runner};
 use crate::{
     error::ActionError,
+    runtime::own_files,
     system::{durable, shown},
 };
 
@@ -35,6 +38,12 @@ pub(super) async fn to_install(
     let mut differs = key.has_expired() && renew(runner, Format::Deb, repository, &mut key).await;
     if let Some(installed) = key_file(runner, repository)? {
         differs |= key.add_signatures(&installed);
+        // Owners renew the key by hand, too. Nothing of their copy is lost.
+        if installed.is_copy_of(&key) {
+            let (paths, file) = (runner.work.paths, Format::Deb.key_file(repository.id));
+            let text = durable::read_text(&paths.at(&file))?.unwrap_or_default();
+            own_files::adopt(paths, file.as_ref(), &text)?;
+        }
     }
     Ok(if differs { key.armored() } else { published })
 }
@@ -53,8 +62,7 @@ pub(super) async fn of_this_host(
             if let Some(mut key) = key_file(runner, repository)?.filter(PublicKey::has_expired)
                 && renew(runner, format, repository, &mut key).await
             {
-                let file = runner.work.paths.at(format.key_file(repository.id));
-                durable::write(&file, key.armored().as_bytes(), 0o644)?;
+                write_renewed(runner, &format.key_file(repository.id), &key)?;
             }
         }
         Format::Rpm => {
@@ -103,10 +111,17 @@ pub(super) async fn import_if_expired(
     for (_, copy) in &imported {
         key.add_signatures(copy);
     }
-    let file = runner.work.paths.at(Format::Rpm.key_file(repository.id));
-    durable::write_if_different(&file, key.armored().as_bytes(), 0o644)?;
+    let file = write_renewed(runner, &Format::Rpm.key_file(repository.id), &key)?;
     let old: Vec<&str> = imported.iter().map(|(name, _)| name.as_str()).collect();
     dnf::replace_key(runner, &old, &file).await
+}
+
+/// Writes a key that has all signatures of the host's copy. Returns its place.
+fn write_renewed(runner: &Runner<'_>, path: &str, key: &PublicKey) -> Result<PathBuf, ActionError> {
+    let (file, text) = (runner.work.paths.at(path), key.armored());
+    own_files::adopt(runner.work.paths, path.as_ref(), &text)?;
+    durable::write_if_different(&file, text.as_bytes(), 0o644)?;
+    Ok(file)
 }
 
 fn key_file(

@@ -227,3 +227,18 @@ async fn rpm_gets_it_before_an_upgrade_from_the_owners_repository() {
     assert_eq!(machine.read(RPM_KEY), MERGED);
     assert_eq!(commands(&machine, "rpm --import").len(), 1);
 }
+
+#[tokio::test]
+async fn a_key_that_the_owner_has_put_there_is_merged_or_stays() {
+    let machine = apt_host(&[(35, EXPIRED)]);
+    installed_on(&machine, &official()).await.unwrap();
+    let packages = official();
+    let step = async |work: &Work<'_>| download(work, Some(&packages), "1.35.4").await;
+    for (theirs, afterwards) in [(OTHER, OTHER), (RENEWED, MERGED)] {
+        machine.write(APT_KEY, theirs);
+        on(&machine, Some(official()), step).await.unwrap();
+        assert_eq!(machine.read(APT_KEY), afterwards);
+        let edited = crate::runtime::own_files::all_edited(&machine.paths).unwrap();
+        assert_eq!(edited.contains_key(APT_KEY), theirs == OTHER);
+    }
+}
