@@ -278,7 +278,7 @@ pub(super) async fn units(tools: &Tools) -> Seen<BTreeMap<String, Unit>> {
     in_time("units", async {
         let show = Command::new("systemctl", 2 * patience())
             .arg("show")
-            .arg("--property=Id,LoadState,ActiveState,SubState,UnitFileState,WantedBy,RequiredBy,BoundBy,TriggeredBy")
+            .arg("--property=Id,LoadState,ActiveState,SubState,UnitFileState,NRestarts,WantedBy,RequiredBy,BoundBy,TriggeredBy")
             .args(UNITS.map(|unit| format!("{unit}.service")));
         match tools.run(show).await.and_then(|out| out.text()) {
             Ok(text) => Seen::now(parse_units(&text)),
@@ -333,10 +333,18 @@ fn parse_units(text: &str) -> BTreeMap<String, Unit> {
             && ["WantedBy", "RequiredBy", "BoundBy", "TriggeredBy"]
                 .iter()
                 .any(|key| field(key).contains(".service") || field(key).contains(".socket"));
+        // A unit that exits after each start has the same state during an attempt as between two.
+        let is_retried = field("SubState") == "auto-restart-queued"
+            || (field("ActiveState") == "activating" && !matches!(field("NRestarts"), "" | "0"));
+        let phase = if is_retried {
+            "auto-restart"
+        } else {
+            field("SubState")
+        };
         let unit = Unit {
             active: matches!(field("ActiveState"), "active" | "reloading" | "refreshing"),
             enabled: field("UnitFileState") == "enabled" || is_pulled_in,
-            state: format!("{}/{}", field("ActiveState"), field("SubState")),
+            state: format!("{}/{phase}", field("ActiveState")),
         };
         // A unit keeps running when its file is deleted.
         if unit.active || field("LoadState") != "not-found" {
@@ -386,6 +394,35 @@ mod tests {
         let text = "Id=containerd.service\nLoadState=not-found\nActiveState=active\n";
         let containerd = &parse_units(text)["containerd"];
         assert!(containerd.active && !containerd.enabled);
+    }
+
+    #[test]
+    fn containerd_also_starts_at_boot_if_another_unit_pulls_it_in() {
+        for (line, starts) in [
+            ("WantedBy=", false),
+            ("WantedBy=kubelet.service", true),
+            ("RequiredBy=docker.service", true),
+        ] {
+            let text = format!(
+                "Id=containerd.service\nLoadState=loaded\nActiveState=active\nUnitFileState=disabled\n{line}\n"
+            );
+            assert_eq!(parse_units(&text)["containerd"].enabled, starts, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_unit_that_keeps_failing_has_one_state() {
+        for (phase, restarts, expected) in [
+            ("start", 0, "activating/start"),
+            ("start", 1, "activating/auto-restart"),
+            ("auto-restart", 0, "activating/auto-restart"),
+            ("auto-restart-queued", 0, "activating/auto-restart"),
+        ] {
+            let text = format!(
+                "Id=containerd.service\nLoadState=loaded\nActiveState=activating\nSubState={phase}\nNRestarts={restarts}\n"
+            );
+            assert_eq!(parse_units(&text)["containerd"].state, expected);
+        }
     }
 
     #[test]
