@@ -94,6 +94,17 @@ pub(crate) fn victims(
         .collect())
 }
 
+/// Names the control-plane nodes among the victims that run workloads, because they have no taint.
+pub fn workloads(seen: &Observation, victims: &[Result<Vec<NodeName>, String>]) -> Option<String> {
+    let nodes = seen.api().ok()??.nodes.get().ok()?;
+    let is_hit = |name| victims.iter().flatten().any(|hit| hit.contains(name));
+    let shared = nodes
+        .iter()
+        .filter(|(name, node)| node.control_plane && !node.tainted && is_hit(*name));
+    let names = Vec::from_iter(shared.map(|(name, _)| name.as_str())).join(", ");
+    (!names.is_empty()).then(|| format!("These control-plane nodes have no taint, so faults also interrupt your pods on them: {names}\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_plan::{
@@ -125,6 +136,22 @@ mod tests {
         world.settle();
         let seen = world.observe(&intent);
         (intent, seen)
+    }
+
+    #[test]
+    fn a_victim_without_a_taint_is_named_for_its_workloads() {
+        let (_, seen) = cluster(false, |world| {
+            for cluster in world.clusters.values_mut() {
+                cluster.kube.nodes.get_mut(&node("cp-2")).unwrap().tainted = false;
+            }
+        });
+        let named = |victim| workloads(&seen, &[Ok(vec![node(victim)])]);
+        assert!(
+            named("cp-2")
+                .unwrap()
+                .ends_with("your pods on them: cp-2\n")
+        );
+        assert_eq!(named("cp-1"), None);
     }
 
     fn value<T>(seen: &mut Seen<T>) -> &mut T {

@@ -179,3 +179,20 @@ fn commands(
     );
     all.join("; ")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_endpoints_port_is_only_dropped_at_the_endpoints_address() {
+        let endpoint = Some(("{ 10.0.0.5 }".to_owned(), 443));
+        let text = commands(Traffic::All, "{ 10.0.0.2 }", "{ 22 }", "{ 6443 }", endpoint);
+        let rules = Vec::from_iter(text.split("; ").filter(|rule| rule.contains("port 443")));
+        assert_eq!(rules.len(), 2, "{text}");
+        assert!(
+            rules.iter().all(|rule| rule.contains("addr { 10.0.0.5 }")),
+            "{text}"
+        );
+    }
+}

@@ -217,7 +217,7 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
         newest.as_ref().map(|newest| &newest.summary),
         &file,
     ));
-    if let Some(line) = output::workloads(&seen, &victims) {
+    if let Some(line) = quorate_drill::preflight::workloads(&seen, &victims) {
         console.ask(line);
     }
     if !is_disposable && arguments.cluster.is_none() {

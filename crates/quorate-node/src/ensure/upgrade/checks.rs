@@ -205,5 +205,7 @@ mod tests {
         assert!(!blocks(Cgroup::V1, false, 34));
         assert!(!blocks(Cgroup::V1, true, 35));
         assert!(!blocks(Cgroup::V2, false, 35));
+        let advice = cgroup_blocker(Cgroup::V1, false, Version([1, 35, 0])).unwrap();
+        assert!(advice.contains("config.yaml") && advice.contains("kubelet-config"));
     }
 }

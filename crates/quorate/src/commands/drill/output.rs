@@ -53,20 +53,6 @@ pub(super) fn list(output: Output, console: &mut Console) -> Result<(), Failure>
     })
 }
 
-/// Names the control-plane nodes among the victims that run workloads, because they have no taint.
-pub(super) fn workloads(
-    seen: &quorate_plan::Observation,
-    victims: &[Result<Vec<NodeName>, String>],
-) -> Option<String> {
-    let nodes = seen.api().ok()??.nodes.get().ok()?;
-    let is_hit = |name| victims.iter().flatten().any(|hit| hit.contains(name));
-    let shared = nodes
-        .iter()
-        .filter(|(name, node)| node.control_plane && !node.tainted && is_hit(*name));
-    let names = Vec::from_iter(shared.map(|(name, _)| name.as_str())).join(", ");
-    (!names.is_empty()).then(|| format!("These control-plane nodes have no taint, so faults also interrupt your pods on them: {names}\n"))
-}
-
 pub(super) fn plan(
     spec: &Spec,
     drills: &[Drill],
