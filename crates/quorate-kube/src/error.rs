@@ -74,6 +74,15 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// What follows the status code in a message.
+    fn after_code(&self) -> String {
+        match self {
+            Reason::Other(text) if text.starts_with("HTTP ") => String::new(),
+            Reason::Other(text) => format!(" {text}"),
+            known => format!(" {known:?}"),
+        }
+    }
+
     pub(crate) fn new(word: Option<&str>, code: u16) -> Reason {
         match word.filter(|w| !w.is_empty()) {
             Some("BadRequest") => Reason::BadRequest,
@@ -161,7 +170,7 @@ pub enum KubeError {
         phase: Phase,
     },
     /// The server returned an error status.
-    #[error("the API server answered {code} {reason:?}: {message}")]
+    #[error("the API server answered {code}{}: {message}", reason.after_code())]
     Status {
         /// The HTTP status code. In a watch, the code of the error event.
         code: u16,
