@@ -170,7 +170,9 @@ fn lease_error(log: &str, now_ms: u64) -> Option<String> {
     let mut recent = Vec::from_iter(log.lines().filter_map(failure));
     let keeps_failing = recent.len() >= LEASE_ERRORS_MIN;
     let (age_ms, error) = recent.pop()?;
-    (keeps_failing && age_ms <= LEASE_ERROR_AGE_MAX_MS).then_some(error)
+    // An API server that starts may forbid a request, but it already knows the certificate.
+    let is_rejected = error.ends_with("Unauthorized");
+    ((keeps_failing || is_rejected) && age_ms <= LEASE_ERROR_AGE_MAX_MS).then_some(error)
 }
 
 #[cfg(test)]
@@ -178,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_recent_and_repeated_failures_to_read_the_lease_count() {
+    fn a_recent_failure_to_read_the_lease_counts_if_it_repeats_or_is_a_rejection() {
         let start_ms = utc::parse_ms("2027-01-05T10:00:00Z").unwrap();
         for text in [
             "error retrieving resource lock kube-system/kube-scheduler: Unauthorized",
@@ -196,7 +198,14 @@ mod tests {
                     .ends_with("Unauthorized")
             );
             assert_eq!(lease_error(&log, start_ms + 20_000), None);
-            assert_eq!(lease_error(&line(7), start_ms + 9_000), None);
+            assert!(lease_error(&line(7), start_ms + 9_000).is_some());
+            let refused = |log: &str| {
+                lease_error(
+                    &log.replace("Unauthorized", "connection refused"),
+                    start_ms + 9_000,
+                )
+            };
+            assert!(refused(&log).is_some() && refused(&line(7)).is_none());
         }
     }
 }
