@@ -145,6 +145,7 @@ fn address(manifest: &Manifest, port: u16, own: &BTreeSet<IpAddr>) -> Result<Soc
 }
 
 async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> StaticPod {
+    let mut listens = false;
     let seen = match probe {
         Probe::Connects(None) => "its manifest has no address to check".to_owned(),
         Probe::Connects(Some(address)) => {
@@ -162,14 +163,23 @@ async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> S
                 let error = format!("/healthz answers {status}");
                 return StaticPod::Failing { error };
             }
-            Err(err) => format!("{address}: {err}"),
+            Err(err) => {
+                listens = matches!(
+                    timeout(patience() / 4, TcpStream::connect(address)).await,
+                    Ok(Ok(_))
+                );
+                format!("{address}: {err}")
+            }
         },
     };
     let own = paths.clone();
     let log = tokio::task::spawn_blocking(move || last_log(&own, name)).await;
     match log.expect("reading a log does not panic") {
+        // A process that hangs has survived the errors in its log, unless the port belongs to another program.
         Some(log) => StaticPod::Failing {
-            error: last_error(&log).unwrap_or(seen),
+            error: last_error(&log)
+                .filter(|error| !listens || error.contains("already in use"))
+                .unwrap_or(seen),
         },
         None => match kubelet_error(tools, name).await {
             Some(error) => StaticPod::NotStarted { error },
@@ -267,6 +277,10 @@ pub(crate) fn error_in(line: &str) -> Option<String> {
         return Some(capped(line));
     }
     let (_, message) = line.split_once("] ").filter(|_| is_klog(line))?;
+    // kube-proxy logs this advice as an error at every start.
+    if message.contains("nodePortAddresses is unset") {
+        return None;
+    }
     match message.split_once("err=\"") {
         Some((_, error)) => Some(capped(&quoted(error))),
         None => Some(capped(message)),
@@ -341,6 +355,29 @@ mod tests {
         );
     }
 
+    #[tokio::test]
+    async fn an_earlier_error_does_not_explain_a_component_that_hangs() {
+        let (machine, name) = (crate::testing::machine(), "kube-scheduler");
+        machine.write("/etc/kubernetes/manifests/kube-scheduler.yaml", "");
+        let log = "/var/log/pods/kube-system_kube-scheduler-cp-1_1/kube-scheduler/0.log";
+        machine.write(log, "t stderr F E0101 00:00:00.0 1 a.go:1] forbidden\n");
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let blames_log = async || {
+            let pod = of(
+                &machine.paths,
+                &Tools::default(),
+                name,
+                Probe::Healthz(Ok(address)),
+            )
+            .await;
+            matches!(pod, StaticPod::Failing { error } if error.contains("forbidden"))
+        };
+        assert!(!blames_log().await);
+        drop(silent);
+        assert!(blames_log().await);
+    }
+
     #[test]
     fn the_last_error_of_a_component() {
         let log = "2026-01-01T00:00:00.1Z stderr F I0101 00:00:00.000000       1 serving.go:1] \"Generated self-signed cert in-memory\"\n\
@@ -357,6 +394,12 @@ mod tests {
         assert_eq!(last_error(etcd).unwrap(), "member count is unequal");
         assert_eq!(last_error("a b c I0101 x] y\n"), None);
         assert_eq!(last_error(""), None);
+        assert_eq!(
+            last_error(
+                "a b c E0101 x] \"Kube-proxy configuration may be incomplete or incorrect\" err=\"nodePortAddresses is unset\""
+            ),
+            None
+        );
     }
 
     #[test]
