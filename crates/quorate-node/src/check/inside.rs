@@ -217,7 +217,7 @@ pub(super) async fn connect(
     let resolv_conf = beneath::open(&process.entry("root"), "/etc/resolv.conf".as_ref());
     let resolv_conf = resolv_conf.and_then(io::read_to_string).unwrap_or_default();
     pods.on.remove(&node);
-    let addresses = pods.on.clone();
+    let (own, addresses) = (node.clone(), pods.on.clone());
     let mut trials = inside(&process, async move || {
         let on = Some(&node);
         let reached = join_all(pods.on.iter().map(async |(other, pod)| {
@@ -245,7 +245,8 @@ pub(super) async fn connect(
             (TrialResult::Failed(error), Some(pod))
                 if lacks_route(&text("/proc/net/route"), pod.address) =>
             {
-                error.push_str(", and the first host has only its default route there");
+                *error = format!("{error}, and {own} has no route there except its default route");
+                trial.has_local_cause = true;
             }
             (TrialResult::Failed(error), None)
                 if text("/proc/sys/net/bridge/bridge-nf-call-iptables").trim() == "0" =>

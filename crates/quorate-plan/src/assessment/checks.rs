@@ -8,8 +8,8 @@ use crate::{
     observation::{Checked, Trial, TrialKind, TrialResult},
 };
 
-/// The fewest nodes that explain these failures between two nodes, each with those that it explains. Of equally likely nodes, the one with fewer
-/// successes is taken. Two that cannot be told apart are both named.
+/// The fewest nodes that explain these failures between two nodes, each with those that it explains. Of equally likely nodes, one that has found
+/// a cause on itself is taken, or else the one with fewer successes. Two that cannot be told apart are both named.
 fn suspects<'a>(all: &[&'a Trial]) -> Vec<(BTreeSet<&'a NodeName>, Vec<&'a Trial>)> {
     let mut left = Vec::from_iter(all.iter().copied().filter(|one| one.error().is_some()));
     if left.len() == all.len() && all.len() > 2 {
@@ -24,6 +24,8 @@ fn suspects<'a>(all: &[&'a Trial]) -> Vec<(BTreeSet<&'a NodeName>, Vec<&'a Trial
                 .filter(|one| one.involves(node) && one.result == TrialResult::Passed);
             (
                 left.iter().filter(|one| one.involves(node)).count(),
+                left.iter()
+                    .any(|one| one.has_local_cause && one.on.as_ref() == Some(node)),
                 std::cmp::Reverse(passed.count()),
             )
         };
@@ -34,9 +36,12 @@ fn suspects<'a>(all: &[&'a Trial]) -> Vec<(BTreeSet<&'a NodeName>, Vec<&'a Trial
             .collect();
         let best = nodes.iter().map(|node| score(node)).max();
         nodes.retain(|node| Some(score(node)) == best);
-        let (explained, rest) = left
+        let (mut explained, rest): (Vec<&Trial>, _) = left
             .iter()
             .partition(|one| nodes.is_empty() || nodes.iter().any(|node| one.involves(node)));
+        explained.sort_by_key(|one| {
+            !(one.has_local_cause && nodes.iter().any(|node| one.on.as_ref() == Some(node)))
+        });
         found.push((nodes, explained));
         left = rest;
     }
@@ -67,7 +72,10 @@ impl Judge<'_> {
         for kind in [TrialKind::Token, TrialKind::Logs, TrialKind::Exec] {
             self.between(checked, kind, ProblemKind::CheckFails);
         }
-        for trial in checked.trials.iter().filter(|one| one.with.is_none()) {
+        let is_dns_down = self.dns_for_all(checked, &network);
+        let is_left =
+            |one: &&Trial| one.with.is_none() && !(is_dns_down && one.kind == TrialKind::Resolve);
+        for trial in checked.trials.iter().filter(is_left) {
             let (Some(error), name) = (trial.error(), trial.kind.name()) else {
                 continue;
             };
@@ -116,11 +124,37 @@ impl Judge<'_> {
             .iter_mut()
             .filter(|it| it.code == ProblemKind::DnsFails)
         {
-            if let Some(cause) = network.first() {
+            if let Some(cause) = network.first().filter(|_| !is_dns_down) {
                 *problem = problem.clone().about(cause);
             }
             *problem = problem.clone().run("quorate explain check-failed");
         }
+    }
+
+    /// Reports one problem, with the nodes of the name servers, if no pod resolves a name. Returns whether it did. `network` are the nodes whose pod
+    /// network fails.
+    fn dns_for_all(&mut self, checked: &Checked, network: &[&NodeName]) -> bool {
+        let trials = checked
+            .trials
+            .iter()
+            .filter(|one| one.kind == TrialKind::Resolve);
+        let errors = trials.map(Trial::error).collect::<Option<Vec<_>>>();
+        let Some([error, _, ..]) = errors.as_deref() else {
+            return false;
+        };
+        let api = self.seen.api().ok().flatten();
+        let dns = api.and_then(|api| api.cluster_dns.get().ok());
+        let servers = Vec::from_iter(dns.into_iter().flat_map(|dns| &dns.nodes));
+        let mut what = format!("no pod resolves a name: {error}");
+        if !servers.is_empty() {
+            what += &format!("; cluster DNS runs on {}", names(servers.iter().copied()));
+        }
+        let problem = Problem::on(ProblemKind::DnsFails, "cluster", what);
+        self.note(match network.iter().find(|node| servers.contains(node)) {
+            Some(cause) => problem.about(cause),
+            None => problem,
+        });
+        true
     }
 
     /// Reports the failures of one kind of trial between two nodes. Returns the nodes that are blamed alone.
@@ -190,6 +224,20 @@ mod tests {
             ["n2", "n4"]
         );
         assert!(blamed(4, |_, _| false).is_empty());
+    }
+
+    #[test]
+    fn of_two_nodes_the_one_without_a_route_is_blamed() {
+        let [a, b] = ["a", "b"].map(|name| name.parse::<NodeName>().unwrap());
+        let failed = |on, with, has_local_cause| Trial {
+            has_local_cause,
+            ..Trial::of(TrialKind::Reach, Some(on), Err(String::new())).with(with)
+        };
+        let (there, back) = (failed(&a, &b, false), failed(&b, &a, true));
+        assert_eq!(
+            suspects(&[&there, &back]),
+            [([&b].into(), vec![&back, &there])]
+        );
     }
 
     #[test]

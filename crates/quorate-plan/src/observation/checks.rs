@@ -46,6 +46,9 @@ pub struct Trial {
     pub with: Option<NodeName>,
     /// The result.
     pub result: TrialResult,
+    /// Whether the node `on` has found a likely cause of the failure on itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_local_cause: bool,
 }
 
 /// What `check` tries.
@@ -115,6 +118,7 @@ impl Trial {
             on: on.cloned(),
             with: None,
             result: result.into(),
+            has_local_cause: false,
         }
     }
 

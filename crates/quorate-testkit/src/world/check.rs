@@ -88,8 +88,12 @@ impl World {
                     )
                     .with(other)
                 };
-                let own = [TrialKind::Resolve, TrialKind::Service]
-                    .map(|kind| Trial::of(kind, Some(&node), Ok(())));
+                let resolved = match self.fault(&node, "names") {
+                    "fail" => Err("the name server does not answer".to_owned()),
+                    _ => Ok(()),
+                };
+                let own = [(TrialKind::Resolve, resolved), (TrialKind::Service, Ok(()))]
+                    .map(|(kind, result)| Trial::of(kind, Some(&node), result));
                 CheckReply::Trials(
                     pods.on
                         .keys()

@@ -89,7 +89,7 @@ impl World {
 
     /// For `set` in scripts: `nft=missing`, `lacks-modules=A,B`, `firewall=ufw`, `closed=PORT,PORT`, `address=fixed`, `flannel=ADDRESS`, `runtime=SOCKET`,
     /// `containerd=VERSION`, `kube-vip=ADDRESS`, `calico=ADDRESS`, `lost-at-boot=SETTING`, `cgroup-driver=other`, and
-    /// for checks `pods=fail`, `pods=after-boot`, `pods=tainted`, `network=fail` and `lease=COMPONENT`.
+    /// for checks `pods=fail`, `pods=after-boot`, `pods=tainted`, `network=fail`, `names=fail` and `lease=COMPONENT`.
     pub(crate) fn set_system(&mut self, node: &NodeName, key: &str, value: &str) {
         let items = value.split_terminator(',');
         match key {
@@ -130,7 +130,7 @@ impl World {
                     object.other_flannel_address = value.parse().ok();
                 }
             }
-            "pods" | "lease" | "network" => {
+            "pods" | "lease" | "network" | "names" => {
                 let boot = self.boot_id(node);
                 let value = value.replace("after-boot", &format!("after {boot}"));
                 self.machine_mut(node)

@@ -1,7 +1,10 @@
 //! Damages something at random on one node. Pods that owe nothing to Quorate show whether users are affected, and `check` has to agree. Start at
 //! [`run`]. `QUORATE_DAMAGES` sets their number.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
 use quorate_testkit::conform::Happened;
@@ -11,6 +14,10 @@ use super::cluster::{Cluster, NAME};
 use crate::harness::stage::Stage;
 
 const DAMAGES: usize = 10;
+
+const NODES: [&str; 4] = ["cp-1", "cp-2", "cp-3", "w-1"];
+
+const REBOOT_AFTER: Duration = Duration::from_secs(60);
 
 /// The codes with which `check` says that users are affected.
 const OUTAGES: [&str; 5] = [
@@ -60,37 +67,62 @@ const KINDS: [(&str, &str); 7] = [
 ];
 
 /// A pod that borrows its programs from the host, and returns a large page.
-const POD: &str = r#"{ apiVersion: v1, kind: Pod, metadata: { name: NAME, labels: { user: NODE } }, spec: { terminationGracePeriodSeconds: 0, nodeName: NODE,
+const POD: &str = r#"{ apiVersion: v1, kind: Pod, metadata: { name: NODE, labels: { user: NODE } }, spec: { terminationGracePeriodSeconds: 0, nodeName: NODE,
   containers: [{ name: c, image: IMAGE, command: [/usr/bin/perl, -MIO::Socket::INET, -e, "$s = IO::Socket::INET->new(LocalPort => 8080, Listen => 9); while ($c = $s->accept) { print $c q(x) x 20000; close $c }"],
     volumeMounts: [{ name: usr, mountPath: /usr }, { name: lib, mountPath: /lib }, { name: lib64, mountPath: /lib64 }] }],
   volumes: [{ name: usr, hostPath: { path: /usr } }, { name: lib, hostPath: { path: /usr/lib } }, { name: lib64, hostPath: { path: /usr/lib64 } }] } }"#;
 
-/// Whether a user can start a pod on that node, and use it together with one on cp-1.
+/// Whether a user can start a pod on that node, and use it together with pods on all others, through every API server that gets requests.
 fn works(stage: &Stage, cluster: &Cluster, node: &str) -> Result<bool> {
     let image = stage.image("pause")?;
-    let pod = |name, node| {
-        POD.replace("NAME", name)
-            .replace("NODE", node)
-            .replace("IMAGE", image)
-    };
+    let pods = NODES.map(|name| POD.replace("NODE", name).replace("IMAGE", image));
+    let others = Vec::from_iter(NODES.into_iter().filter(|other| *other != node));
     let script = format!(
-        r#"k="timeout 30 kubectl --server https://{}:6443"
+        r#"k="timeout 30 kubectl --server https://{first}:6443"
         $k delete pod,service -l user --force >/dev/null 2>&1
         $k create -f - <<'END'
----
-{}
----
-{}
+{pods}
 END
-        $k expose pod near --port 8080; $k wait --for condition=Ready --timeout 20s pod/near pod/far; $k logs far
+        $k expose pod cp-1 --port 8080; $k wait --for condition=Ready --timeout 20s pod -l user
+        for server in https://{first}:6443 https://{last}:6443; do
+          if $k --server $server --request-timeout 3s get --raw /readyz; then $k --server $server logs {node}; fi
+        done
         address() {{ $k get pod $1 -o jsonpath={{.status.podIP}}; }}
         page() {{ for try in 1 2 3; do $k exec $1 -- /usr/bin/timeout 3 /usr/bin/bash -c "test \$(/usr/bin/wc -c </dev/tcp/$2/8080) = 20000" && return; done; false; }}
-        page far $(address near); page near $(address far); page far near.default.svc.cluster.local."#,
-        cluster.hosts.address("cp-1")?,
-        pod("near", "cp-1"),
-        pod("far", node)
+        for other in {others}; do page {node} $(address $other); page $other $(address {node}); done
+        page {node} cp-1.default.svc.cluster.local."#,
+        first = cluster.hosts.address("cp-1")?,
+        last = cluster.hosts.address("cp-3")?,
+        pods = pods.map(|pod| format!("---\n{pod}")).join("\n"),
+        others = others.join(" "),
     );
     Ok(cluster.as_admin(&script).is_ok())
+}
+
+/// Waits until a repaired node is as before. Some damage outlasts its repair, such as a rule that its owner only writes at boot, so the node may reboot.
+fn recover(stage: &mut Stage, cluster: &Cluster, node: &str, worked: bool) -> Result<()> {
+    let is_well = |stage: &Stage| {
+        let is_healthy = cluster
+            .assessment(stage)
+            .is_ok_and(|it| it["health"] == "healthy");
+        is_healthy && (worked || works(stage, cluster, node).unwrap_or(false))
+    };
+    let began = Instant::now();
+    while began.elapsed() < REBOOT_AFTER {
+        if is_well(stage) {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    cluster.hosts.power_off(node)?;
+    cluster.hosts.power_on(node)?;
+    let has_recovered = stage.wait(
+        "the node recovers after a reboot",
+        Duration::from_secs(180),
+        is_well,
+    );
+    anyhow::ensure!(has_recovered, "{node} is still damaged");
+    Ok(())
 }
 
 /// Runs the scenario `random-damage`.
@@ -148,13 +180,7 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
             is_right || has_changed,
         );
         cluster.hosts.holds(node, repair);
-        let has_recovered = stage.wait("the node recovers", Duration::from_secs(180), |stage| {
-            (worked || works(stage, cluster, node).unwrap_or(false))
-                && cluster
-                    .assessment(stage)
-                    .is_ok_and(|it| it["health"] == "healthy")
-        });
-        anyhow::ensure!(has_recovered, "`{repair}` has not repaired {node}");
+        recover(stage, cluster, node, worked)?;
     }
     stage.say(&format!("damages: {counts:?}"));
     cluster
