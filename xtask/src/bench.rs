@@ -52,6 +52,8 @@ enum Name {
     Failover,
     /// Back up, verify, restore, recover and defragment, beside etcdctl and etcdutl: time, memory, and the gap in writes.
     Snapshot,
+    /// Run `status` and `check` on a healthy cluster with four nodes, beside the `status` of the last release.
+    Status,
     /// Upgrade three control-plane nodes to a patch release under load, beside `kubeadm upgrade` by hand, once: time, failed requests, and gaps.
     Upgrade,
 }
@@ -77,6 +79,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Name::Convert => &["bench-convert"],
         Name::Failover => &["bench-failover"],
         Name::Snapshot => &["bench-snapshot", "bench-memory"],
+        Name::Status => &["bench-status"],
         Name::Upgrade => &["bench-upgrade"],
         Name::Scale => return scale::run(rounds),
         Name::Lb => return bench_lb::run("compare", rounds),
@@ -99,6 +102,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         | Name::Lb
         | Name::LbSoak => Vec::new(),
         Name::Orchestrate => plays(&mut progress)?,
+        Name::Status => {
+            let earlier = build::earlier_release(&mut progress, build::LAST_RELEASE)?;
+            vec![("QUORATE_EARLIER_BINARY", earlier)]
+        }
         Name::Upgrade => {
             // The case finds it beside the other bundle.
             build::bundle(&mut progress, &quorate, PATCH_RELEASE)?;

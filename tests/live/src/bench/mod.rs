@@ -5,6 +5,7 @@ pub mod memory;
 pub mod orchestrate;
 pub mod replace;
 pub mod snapshot;
+pub mod status;
 pub mod upgrade;
 
 use anyhow::{Context, Result};
@@ -76,6 +77,17 @@ pub const CHAINS: &[Chain] = &[
             name: "bench-memory",
             about: "the memory of a backup and a restore, for databases of several sizes",
             run: memory::run,
+        }],
+    },
+    Chain {
+        name: "bench-status",
+        tier: Tier::Bench,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "bench-status",
+            about: "`status` and `check` on a healthy cluster, beside the `status` of the last release",
+            run: status::run,
         }],
     },
     Chain {

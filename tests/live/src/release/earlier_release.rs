@@ -107,7 +107,7 @@ pub fn backup(stage: &mut Stage, newer: &str, flannel: Flannel) -> Result<()> {
 }
 
 /// Calls `work` with the earlier release in place of this one.
-fn as_earlier<T>(stage: &mut Stage, work: impl FnOnce(&mut Stage) -> Result<T>) -> Result<T> {
+pub fn as_earlier<T>(stage: &mut Stage, work: impl FnOnce(&mut Stage) -> Result<T>) -> Result<T> {
     let earlier = std::env::var_os(EARLIER)
         .with_context(|| format!("{EARLIER} is not set: `cargo xtask test` sets it"))?;
     let current = mem::replace(&mut stage.quorate, earlier.into());
