@@ -1,14 +1,16 @@
 //! Archives edited files of Quorate's units and of package repositories, and puts Quorate's own into effect.
 
-use quorate_plan::{Permit, state};
+use quorate_plan::{NodeName, Permit, state};
 
-use super::{Act, Work, backups_scheduled, etcd_volume, guarded, prepared, shared_address};
+use super::{
+    Act, Work, backups_scheduled, etcd_volume, guarded, packages, prepared, shared_address,
+};
 use crate::{
     error::ActionError,
     facts::{broken_files::GUARD, etcd_volume::DROP_IN},
     network::{old_address, shared_address::BALANCER_UNIT},
     runtime::own_files,
-    system::hosts_file,
+    system::{hosts_file, paths::Paths},
 };
 
 impl Act for state::FilesReplaced {
@@ -37,15 +39,8 @@ impl Act for state::FilesReplaced {
         {
             backups_scheduled::write_units(paths, &own.schedule, &own.binary)?;
         }
-        if has("etcd.mount") || has(DROP_IN) {
-            etcd_volume::write_units(paths)?;
-        }
-        if has(hosts_file::UNIT) {
-            prepared::set_names(paths, work.node, &hosts_file::look(paths)?)?;
-        }
-        if has(old_address::UNIT) {
-            old_address::write_unit(paths)?;
-        }
+        write_boot_units(paths, work.node, &has)?;
+        Box::pin(packages::configure_again(work, &has)).await?;
         work.systemctl(&["daemon-reload"]).await?;
         if let Some(own) = facts
             .balancer
@@ -77,4 +72,22 @@ impl Act for state::FilesReplaced {
         }
         Ok(())
     }
+}
+
+/// Writes those of the units for etcd's disk, `/etc/hosts` and a retired address whose name is `chosen`.
+pub(super) fn write_boot_units(
+    paths: &Paths,
+    node: &NodeName,
+    chosen: &dyn Fn(&str) -> bool,
+) -> Result<(), ActionError> {
+    if chosen("etcd.mount") || chosen(DROP_IN) {
+        etcd_volume::write_units(paths)?;
+    }
+    if chosen(hosts_file::UNIT) {
+        prepared::set_names(paths, node, &hosts_file::look(paths)?)?;
+    }
+    if chosen(old_address::UNIT) {
+        old_address::write_unit(paths)?;
+    }
+    Ok(())
 }

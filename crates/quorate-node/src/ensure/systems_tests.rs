@@ -124,3 +124,39 @@ fn units_without_a_record_are_told_from_edited_ones_and_from_those_of_others() {
     );
     assert_eq!(own_files::all_edited(paths).unwrap().len(), units.len() - 1);
 }
+
+#[test]
+fn edited_boot_units_are_archived_and_replaced_also_without_a_record() {
+    for is_recorded in [true, false] {
+        let (machine, node) = (testing::machine(), "w-1".parse().unwrap());
+        let paths = &machine.paths;
+        machine.write("/etc/cloud/cloud.cfg", "");
+        set_names(
+            paths,
+            &node,
+            &[("api.demo".to_owned(), [10, 0, 0, 9].into())].into(),
+        )
+        .unwrap();
+        machine.write("/var/lib/quorate/etcd-volume.json", r#"{"uuid":"12-34"}"#);
+        super::files_replaced::write_boot_units(paths, &node, &|_| true).unwrap();
+        if !is_recorded {
+            fs::remove_file(paths.state("written.json")).unwrap();
+        }
+        let of_disk = facts::etcd_volume::lasting("12-34").map(|(name, _)| name);
+        for name in of_disk
+            .into_iter()
+            .chain([hosts_file::UNIT, old_address::UNIT])
+        {
+            let file = format!("/etc/systemd/system/{name}");
+            let own = machine.read(&file);
+            let edited = format!("{own}X-Owner=1\n");
+            machine.write(&file, &edited);
+            let place = own_files::replace(paths, &file).unwrap().unwrap();
+            super::files_replaced::write_boot_units(paths, &node, &|word| file.contains(word))
+                .unwrap();
+            assert_eq!(fs::read_to_string(place).unwrap(), edited);
+            assert_eq!(machine.read(&file), own);
+        }
+        assert!(own_files::all_edited(paths).unwrap().is_empty());
+    }
+}

@@ -189,7 +189,7 @@ pub(crate) fn replace(paths: &Paths, path: &str) -> Result<Option<PathBuf>, File
         (Some(text), _) => {
             durable::write(&file, text.as_bytes(), about.permissions().mode() & 0o755)?
         }
-        // The next installation or upgrade writes the file of a repository again.
+        // The caller writes the file of a repository again.
         (None, Some(mut installed)) if installed.files.contains_key(Path::new(path)) => {
             installed.files.remove(Path::new(path));
             durable::write_json(&paths.state("components.json"), &installed)?;

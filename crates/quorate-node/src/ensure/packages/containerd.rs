@@ -82,7 +82,10 @@ pub(super) async fn successor(
     Ok(package)
 }
 
-fn vendor(manager: &Manager<'_>, official: &Official) -> Result<Repository, ActionError> {
+pub(super) fn vendor(
+    manager: &Manager<'_>,
+    official: &Official,
+) -> Result<Repository, ActionError> {
     let release = durable::read_text(&manager.work.paths.at("/etc/os-release"))?;
     Repository::of_containerd(official, &release.unwrap_or_default())
 }

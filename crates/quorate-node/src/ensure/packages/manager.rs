@@ -116,7 +116,7 @@ impl<'a> Manager<'a> {
             }
             (Key::Published(url), Format::Deb) if fetches_key || !paths.at(&key_file).exists() => {
                 let published = apt::fetch_key(&self.runner, repository, url).await?;
-                Some(renewal::to_install(&self.runner, repository, published).await?)
+                renewal::to_install(&self.runner, repository, published).await?
             }
             // dnf fetches the key itself.
             (Key::Published(_), _) => None,

@@ -98,6 +98,33 @@ pub(super) async fn install(
     Ok(versions)
 }
 
+/// Writes the files of those repositories whose name is `chosen`. apt cannot update its lists while a key is missing.
+pub(super) async fn configure_again(
+    work: &Work<'_>,
+    chosen: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<(), ActionError> {
+    let Some(packages) = &work.claim.intent.spec.packages else {
+        return Ok(());
+    };
+    if chosen(repository::KUBERNETES) {
+        let manager = Manager::new(work, Some(packages))?;
+        manager
+            .keep(&Repository::of_kubernetes(packages, manager.format))
+            .await?;
+    }
+    if let Some(official) = packages
+        .official
+        .as_ref()
+        .filter(|_| chosen(repository::CONTAINERD))
+    {
+        let manager = Manager::new(work, Some(packages))?;
+        manager
+            .keep(&containerd::vendor(&manager, official)?)
+            .await?;
+    }
+    Ok(())
+}
+
 /// Downloads the packages of an upgrade, and returns them as `NAME=VERSION`. Without `packages`, the host's own repositories come before
 /// that of the cluster file.
 pub(super) async fn download(

@@ -77,6 +77,12 @@ impl PublicKey {
         subkeys.any(|subkey| other.part_like(subkey).is_none())
     }
 
+    /// Whether it has all keys and user IDs of the other one.
+    pub(super) fn includes(&self, other: &Self) -> bool {
+        let mut parts = other.parts.iter();
+        parts.all(|part| self.part_like(part).is_some())
+    }
+
     /// Adds the signatures of another copy of this key, but none of its keys or user IDs. Returns whether one was new.
     pub(super) fn add_signatures(&mut self, copy: &Self) -> bool {
         if !self.is_copy_of(copy) {

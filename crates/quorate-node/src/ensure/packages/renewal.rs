@@ -27,25 +27,31 @@ const MISSING_MAX: u32 = 3;
 const UNKNOWN_MAX: u32 = 30;
 
 /// The content of apt's key file: the key that the repository publishes, renewed if it has expired, with the signatures of the installed copy.
+/// `None`: the owner has put a valid copy with more keys there.
 pub(super) async fn to_install(
     runner: &Runner<'_>,
     repository: &Repository,
     published: String,
-) -> Result<String, ActionError> {
+) -> Result<Option<String>, ActionError> {
     let Some(mut key) = PublicKey::parse(&published) else {
-        return Ok(published);
+        return Ok(Some(published));
     };
     let mut differs = key.has_expired() && renew(runner, Format::Deb, repository, &mut key).await;
     if let Some(installed) = key_file(runner, repository)? {
         differs |= key.add_signatures(&installed);
-        // Owners renew the key by hand, too. Nothing of their copy is lost.
-        if installed.is_copy_of(&key) {
-            let (paths, file) = (runner.work.paths, Format::Deb.key_file(repository.id));
+        // Owners renew the key by hand, too. Their file is only replaced if nothing of it is lost.
+        let (paths, file) = (runner.work.paths, Format::Deb.key_file(repository.id));
+        if key.includes(&installed) {
             let text = durable::read_text(&paths.at(&file))?.unwrap_or_default();
             own_files::adopt(paths, file.as_ref(), &text)?;
+        } else if installed.includes(&key)
+            && !installed.has_expired()
+            && own_files::is_edited(paths, file.as_ref())?
+        {
+            return Ok(None);
         }
     }
-    Ok(if differs { key.armored() } else { published })
+    Ok(Some(if differs { key.armored() } else { published }))
 }
 
 /// Renews the key that this host already has, if it has expired. Otherwise no repository is contacted.

@@ -234,11 +234,36 @@ async fn a_key_that_the_owner_has_put_there_is_merged_or_stays() {
     installed_on(&machine, &official()).await.unwrap();
     let packages = official();
     let step = async |work: &Work<'_>| download(work, Some(&packages), "1.35.4").await;
-    for (theirs, afterwards) in [(OTHER, OTHER), (RENEWED, MERGED)] {
+    for (theirs, afterwards) in [
+        (OTHER, OTHER),
+        (WITH_SUBKEY, WITH_SUBKEY),
+        (RENEWED, MERGED),
+    ] {
         machine.write(APT_KEY, theirs);
         on(&machine, Some(official()), step).await.unwrap();
         assert_eq!(machine.read(APT_KEY), afterwards);
         let edited = crate::runtime::own_files::all_edited(&machine.paths).unwrap();
-        assert_eq!(edited.contains_key(APT_KEY), theirs == OTHER);
+        assert_eq!(edited.contains_key(APT_KEY), theirs == afterwards);
+    }
+}
+
+#[tokio::test]
+async fn an_edited_key_is_archived_and_replaced_also_without_a_record() {
+    use crate::runtime::own_files;
+    for is_recorded in [true, false] {
+        let machine = apt_host(&[(35, RENEWED)]);
+        installed_on(&machine, &official()).await.unwrap();
+        if !is_recorded {
+            std::fs::remove_file(machine.paths.state("written.json")).unwrap();
+        }
+        machine.write(APT_KEY, OTHER);
+        let place = own_files::replace(&machine.paths, APT_KEY)
+            .unwrap()
+            .unwrap();
+        let step =
+            async |work: &Work<'_>| configure_again(work, &|word| APT_KEY.contains(word)).await;
+        on(&machine, Some(official()), step).await.unwrap();
+        assert_eq!(std::fs::read_to_string(place).unwrap(), OTHER);
+        assert_eq!(machine.read(APT_KEY), RENEWED);
     }
 }
