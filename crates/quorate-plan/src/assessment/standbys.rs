@@ -235,7 +235,10 @@ pub(super) fn no_sandbox(node: &NodeName, error: &str) -> Problem {
     let problem = Problem::on_node(
         ProblemKind::NoSandbox,
         node,
-        format!("a new pod gets no sandbox: {error}"),
+        format!(
+            "a new pod gets no sandbox: {}",
+            error.trim_start_matches("its sandbox: ")
+        ),
     );
     match error.contains("no IP addresses available") {
         true => problem.by_hand(format!("on {node}, delete those files in /var/lib/cni/networks/*/ that are named after an address which no pod has")),

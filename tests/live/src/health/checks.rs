@@ -5,8 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use quorate_testkit::conform::Happened;
 
-use super::cluster::{Cluster, NAME};
-use crate::harness::stage::{Stage, said};
+use super::cluster::{CONTROL_PLANE, Cluster, NAME};
+use crate::{
+    create::bring_up::healthy,
+    harness::stage::{Stage, said},
+};
 
 const WITHIN: Duration = Duration::from_secs(120);
 
@@ -14,7 +17,7 @@ const RESERVATIONS: &str = "/var/lib/cni/networks/cbr0";
 
 /// Runs `check`, whose first line has to have these words.
 fn begins_with(stage: &mut Stage, cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let output = stage.quorate(&["check", "-f", &cluster.file])?;
+    let output = stage.quorate(&["check", "--all", "-f", &cluster.file])?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     stage.say(&text);
     let first = text.lines().next().unwrap_or_default();
@@ -173,4 +176,92 @@ pub fn standbys(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
     hosts.run("cp-3", "kubeadm reset --force")?;
     cluster.follow(stage, &["cp-3"], "replace cp-3")
+}
+
+const POLICY: &str = "apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: { name: own }
+spec:
+  matchConstraints: { resourceRules: [{ apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods] }] }
+  validations: [{ expression: \"!object.spec.containers[0].image.contains('pause')\", message: only approved images }]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: { name: own }
+spec: { policyName: own, validationActions: [Deny] }";
+
+const API_SERVICE: &str = "apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: { name: v1.own.example.org }
+spec: { group: own.example.org, version: v1, groupPriorityMinimum: 1, versionPriority: 1, service: { namespace: default, name: gone } }";
+
+/// Runs the scenario `check-obstacles`.
+pub fn obstacles(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    let kubectl = |verb: &str, objects: &str| {
+        cluster.as_admin(&format!("kubectl {verb} -f - <<'END'\n{objects}\nEND"))
+    };
+    kubectl("create", POLICY)?;
+    stage.wait("the policy is in effect", WITHIN, |_| {
+        cluster
+            .as_admin("kubectl run own --image pause --dry-run=server")
+            .is_err()
+    });
+    let text = begins_with(stage, cluster, &[": healthy"])?;
+    stage.check(
+        "a policy is no failure",
+        text.contains("not checked: a new pod") && text.contains("only approved images"),
+    );
+    kubectl("delete", POLICY)?;
+    quota(stage, cluster)?;
+
+    kubectl("create", API_SERVICE)?;
+    let text = cluster.names(stage, &["api-unavailable", "own.example.org/v1"])?;
+    stage.check(
+        "the hint shows the API",
+        text.contains("`kubectl get apiservices`")
+            && cluster
+                .as_admin("kubectl get apiservices | grep 'own.example.org.*False'")
+                .is_ok(),
+    );
+    kubectl("delete", API_SERVICE)?;
+    healthy(stage, &cluster.file, WITHIN)?;
+
+    let edit = |command: &str| {
+        cluster.hosts.run("cp-2", &format!("cd /etc/kubernetes; sed '{command}' manifests/kube-apiserver.yaml >edited; mv edited manifests/kube-apiserver.yaml"))
+    };
+    edit(r"/- kube-apiserver$/a\    - --disable-admission-plugins=LimitRanger")?;
+    cluster.names(
+        stage,
+        &["flags-differ", "cp-2", "--disable-admission-plugins"],
+    )?;
+    edit("/LimitRanger/d")?;
+    healthy(stage, &cluster.file, 2 * WITHIN).map(drop)
+}
+
+/// Each new namespace gets a quota. The controller managers are stopped until it has, because `check` waits for them.
+fn quota(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
+    let signal = |name: &str| {
+        let script =
+            format!("kill -{name} $(grep -lx kube-controller /proc/[0-9]*/comm | cut -d/ -f3)");
+        CONTROL_PLANE
+            .iter()
+            .try_for_each(|node| cluster.hosts.run(node, &script).map(drop))
+    };
+    let mut command = stage.command(&["check", "-f", &cluster.file]);
+    signal("STOP")?;
+    let running = command.stdout(std::process::Stdio::piped()).spawn()?;
+    let limit = "kubectl create quota own --hard pods=0 -n $(kubectl get ns -l quorate/check -o jsonpath='{.items[0].metadata.name}')";
+    stage.wait("the namespace has a quota", WITHIN, |_| {
+        cluster.as_admin(limit).is_ok()
+    });
+    signal("CONT")?;
+    let text = said(&running.wait_with_output()?);
+    stage.say(&text);
+    let lines = Vec::from_iter(text.lines().filter(|line| line.contains("exceeded quota")));
+    let is_excused = |line: &&str| line.starts_with("  not checked: a new pod");
+    stage.check(
+        "a quota is no failure",
+        lines.len() == 4 && lines.iter().all(is_excused),
+    );
+    Ok(())
 }

@@ -34,6 +34,11 @@ pub const CHAINS: &[Chain] = &[
                 run: |stage| stage.shared(Cluster::create, checks::standbys),
             },
             Scenario {
+                name: "check-obstacles",
+                about: "a policy and a quota forbid pods, an aggregated API fails, and one API server has another flag",
+                run: |stage| stage.shared(Cluster::create, checks::obstacles),
+            },
+            Scenario {
                 name: "bug-report",
                 about: "`status --report` has logs, and no key or Secret",
                 run: |stage| stage.shared(Cluster::create, cluster::report),
@@ -67,6 +72,11 @@ pub const CHAINS: &[Chain] = &[
                 name: "owner-settings",
                 about: "a setting in every configuration file and object stays through `apply` and `tune`, until the owner accepts its replacement",
                 run: |stage| stage.shared(Cluster::create, owner::settings),
+            },
+            Scenario {
+                name: "owner-boot-units",
+                about: "the edited units for etcd's disk, /etc/hosts and a retired address stay, until the owner accepts their replacement",
+                run: |stage| stage.shared(Cluster::create, owner::boot_units),
             },
             Scenario {
                 name: "owner-revokes",

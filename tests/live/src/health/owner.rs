@@ -212,6 +212,42 @@ pub fn settings(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Runs the scenario `owner-boot-units`. The units have no record, like those of an earlier release, and are never started.
+pub fn boot_units(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
+    const UNITS: &str =
+        "quorate-hosts.service quorate-old-address.service var-lib-quorate-etcd.mount";
+    let on_worker = |script: &str| {
+        cluster
+            .hosts
+            .run("w-1", &format!("cd /etc/systemd/system; {script}"))
+    };
+    let count = |text: &str| on_worker(&format!("grep -l '{text}' {UNITS} | wc -l"));
+    on_worker(&format!(
+        r#"mkdir -p /etc/cloud; touch /etc/cloud/cloud.cfg; echo '{{"uuid":"12-34"}}' >/var/lib/quorate/etcd-volume.json
+           for unit in {UNITS}; do printf '# Written by Quorate\n[Unit]\nDocumentation=man:byowner(8)\n' >$unit; done"#
+    ))?;
+    let text = run(stage, cluster, &["apply"])?;
+    stage.check(
+        "a notice names them",
+        UNITS.split(' ').all(|unit| text.contains(unit)),
+    );
+    stage.check_eq("they stay", &count("byowner")?.trim(), &"3");
+    run(stage, cluster, &["apply", "--accept", "file-edited=w-1"])?;
+    stage.check_eq(
+        "they are replaced",
+        &count("^ExecStart=\\|^What=")?.trim(),
+        &"3",
+    );
+    let archived = on_worker(&format!(
+        "for unit in {UNITS}; do grep -l byowner /var/lib/quorate/aside/*$PWD/$unit; done"
+    ))?;
+    stage.check_eq("they are archived", &archived.lines().count(), &3);
+    on_worker(&format!(
+        "rm -rf {UNITS} var-lib-etcd.mount */*etcd-volume.conf */quorate-hosts.service /etc/cloud /var/lib/quorate/etcd-volume.json; systemctl daemon-reload"
+    ))?;
+    healthy(stage, &cluster.file, WITHIN).map(drop)
+}
+
 /// Runs the scenario `owner-revokes`.
 pub fn revokes(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     for node in CONTROL_PLANE {
