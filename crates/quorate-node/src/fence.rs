@@ -89,6 +89,14 @@ impl<'a> Fences<'a> {
         })
     }
 
+    /// Whether an operator works on this host: it holds the lock, and is connected or has asked for it within `recently`.
+    pub(crate) fn is_in_use(&self, recently: std::time::Duration) -> bool {
+        let asked = self.file().metadata().and_then(|about| about.modified());
+        let is_recent = asked.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < recently));
+        self.look()
+            .is_ok_and(|own| own.claim.is_some() && (own.connected || is_recent))
+    }
+
     /// Grants the fence to `claim`. `held` is what this session already holds.
     pub(crate) fn claim(
         &self,

@@ -2,9 +2,9 @@
 //!
 //! Start at [`serve()`], then `session`, which handles one operator's session with one action at a time. `facts` observes the host, and `ensure` has
 //! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to this
-//! cluster's etcd members and API servers, to the storage of backups, and in `registries` to the registries of images that no node can export.
+//! cluster's etcd members and API servers, to the storage of backups, to the URLs of the monitor, and in `registries` to the registries of images that no node can export.
 //!
-//! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token`, `super_user`, `backup` and `external_ca`
+//! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token`, `super_user`, `backup`, `monitor` and `external_ca`
 //! contain plaintext secrets.
 
 mod backup;
@@ -21,6 +21,7 @@ mod kubernetes;
 #[path = "../../quorate-etcd/tests/real/lab.rs"]
 #[allow(dead_code, reason = "other tests use the rest of it")]
 mod lab;
+mod monitor;
 mod network;
 mod programs;
 mod runtime;
@@ -43,6 +44,7 @@ pub use backup::{
 };
 pub use drill::revert_fault;
 pub use images::pull::pull_images;
+pub use monitor::{forward::forward_metrics, run_monitor};
 pub use session::frame::{self, FrameError};
 pub use session::serve::{ServeError, keep_memory_private, run, serve};
 pub use system::durable::FileError;

@@ -165,6 +165,24 @@ impl Secret for JoinToken {
     }
 }
 
+/// The file with the monitor's URLs.
+pub(crate) struct SealedUrls {
+    pub(crate) json: Zeroizing<Vec<u8>>,
+}
+
+impl Secret for SealedUrls {
+    const NAME: &'static str = "URLs of the monitor";
+
+    fn parts(&self) -> Vec<&[u8]> {
+        vec![&self.json]
+    }
+
+    fn from_parts(parts: Vec<Zeroizing<Vec<u8>>>) -> Option<Self> {
+        let [json] = <[_; 1]>::try_from(parts).ok()?;
+        Some(Self { json })
+    }
+}
+
 /// Seals a secret to a recipient.
 pub(crate) fn seal<S: Secret>(secret: &S, to: &Recipient) -> Result<Sealed, SealError> {
     let recipient: x25519::Recipient =

@@ -11,6 +11,7 @@
 pub mod refusal_table;
 
 pub mod advice;
+pub mod alerts;
 pub mod assessment;
 pub mod backup;
 pub mod control_plane;

@@ -37,6 +37,7 @@ use quorate_plan::{
     observation::Look,
     protocol::wire::{Answer, Call},
     spec::EtcdDevice,
+    spec::monitoring::AlertUrls,
 };
 use tokio::{sync::Mutex, time::timeout};
 
@@ -115,6 +116,8 @@ pub struct SshHosts {
     common: Arc<SshSettings>,
     hosts: BTreeMap<NodeName, Host>,
     restore: Arc<OnceLock<RestoreSource>>,
+    /// The URLs for the nodes' monitors, if this machine has them.
+    alert_urls: Option<AlertUrls>,
     /// A restore holds the lock. Its steps need neither the endpoint nor cluster DNS, and checking them while they are down prolongs the outage.
     is_restoring: AtomicBool,
     /// Locked while a node exports an image.
@@ -160,9 +163,16 @@ impl SshHosts {
             common: Arc::new(settings),
             hosts,
             restore: Arc::default(),
+            alert_urls: None,
             is_restoring: AtomicBool::default(),
             exporting: Mutex::default(),
         })
+    }
+
+    /// Sets the URLs that hosts get for their monitor.
+    #[must_use]
+    pub fn with_alert_urls(self, alert_urls: Option<AlertUrls>) -> Self {
+        Self { alert_urls, ..self }
     }
 
     /// Connects to all hosts, several in parallel, and uploads the binary where it is missing. The only time limit is that for stalled transfers, so

@@ -14,6 +14,7 @@
 //! | `kubernetes=1.36.0`, `bundle=1.36.0` | the version in the file, and that of the components |
 //! | `source=bundle`, `source=official` | where the components come from |
 //! | `backups=false`, `backups=default` | the file has `backups: false`, or no such key |
+//! | `monitoring=false`, `monitoring=default` | the same for `monitoring` |
 //! | `endpoint=NAME` | the endpoint's name |
 //! | `public=203.0.113` | Terraform's output has SSH addresses that begin like this, and a name of the endpoint for the operator |
 
@@ -27,6 +28,7 @@ use quorate_plan::{
 use crate::fixture::{Cluster, KUBERNETES, TARGET_GROUP};
 
 const NO_BACKUPS: &str = "backups: false\n";
+const NO_MONITORING: &str = "monitoring: false\n";
 
 /// The settings of a cluster file. They are kept until a later line changes them.
 #[derive(Clone, Debug)]
@@ -38,6 +40,7 @@ pub struct Settings {
     components: &'static str,
     endpoint: String,
     backups: &'static str,
+    monitoring: &'static str,
     /// The first three bytes of the machines' public addresses.
     public: Option<String>,
 }
@@ -51,6 +54,7 @@ impl Default for Settings {
             components: "path: bundle",
             endpoint: "api.demo.internal".into(),
             backups: NO_BACKUPS,
+            monitoring: NO_MONITORING,
             public: None,
         }
     }
@@ -87,6 +91,8 @@ impl Settings {
                 ("source", "official") => self.components = "source: official",
                 ("backups", "false") => self.backups = NO_BACKUPS,
                 ("backups", "default") => self.backups = "",
+                ("monitoring", "false") => self.monitoring = NO_MONITORING,
+                ("monitoring", "default") => self.monitoring = "",
                 ("endpoint", _) => value.clone_into(&mut self.endpoint),
                 ("public", _) => self.public = Some(value.to_owned()),
                 ("swap", "none") => cluster.swaps = [(0, 0); 2],
@@ -145,8 +151,8 @@ impl Settings {
         };
         format!(
             "apiVersion: quorate/v1\nname: demo\nkubernetes: {}\n{nodes}network: {{ cni: {cni} }}\n\
-             components: {{ {} }}\n{}",
-            self.kubernetes, self.components, self.backups
+             components: {{ {} }}\n{}{}",
+            self.kubernetes, self.components, self.backups, self.monitoring
         )
     }
 

@@ -204,6 +204,7 @@ impl Cluster {
                 Provider::Ssh
             },
             bundle: None,
+            monitoring: Default::default(),
             drill: Default::default(),
             operator: Default::default(),
             installs_nothing: false,

@@ -38,6 +38,7 @@ const OVERVIEW: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("Prepare for failures, and recover", &[
         ("backup", "Take, schedule, list and check backups"),
+        ("monitor", "Test the heartbeat and the webhook of the nodes' monitor"),
         ("drill", "Cause a failure under load, and measure it"),
         ("restore", "Restore the cluster from a backup"),
         ("recover", "Rebuild the control plane from a surviving node"),
@@ -198,6 +199,8 @@ pub enum Command {
     Certs(commands::certs::Command),
     Status(commands::status::Arguments),
     Check(commands::status::CheckArguments),
+    #[command(subcommand)]
+    Monitor(commands::monitor::Command),
     Kubeconfig(commands::kubeconfig::Arguments),
     #[cfg(linux)]
     Destroy(commands::destroy::Arguments),

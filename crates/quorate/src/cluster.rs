@@ -13,12 +13,13 @@ use quorate_plan::{
     Acceptance, Goal, Intent, Observation, Spec,
     intent::BundleRef,
     primitives::diagnostic::{self, Diagnostic},
-    spec::{self, Cni, Inventory},
+    spec::{self, Cni, Inventory, monitoring::MonitoringSpec},
 };
 use quorate_providers::{Backups, Control, NodeBinaries, RestoreSource};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    alert_urls,
     backup_key::{Key, NewKey},
     console::{Console, Style},
     exit::Exit,
@@ -190,6 +191,9 @@ impl ClusterFile {
                 *key = public_key(&beside(path, file))?;
             }
         }
+        if let MonitoringSpec::On(settings) = &mut spec.monitoring {
+            settings.urls = alert_urls::read(path, settings)?.map(|urls| urls.digest());
+        }
         spec.settings.load(
             |file| text_file::read("a file of the API server", &beside(path, file)),
             Failure::usage,
@@ -210,6 +214,17 @@ impl ClusterFile {
     pub fn say_warnings(&self, console: &mut Console) {
         for warning in &self.warnings {
             say_warning(warning, console);
+        }
+        if let Some(name) = self
+            .spec
+            .monitoring
+            .settings()
+            .and_then(|own| alert_urls::missing(&self.path, own))
+        {
+            let name = quorate_base::escape::line(name);
+            console.warn(format!(
+                "`{name}` does not exist, so the monitor's URLs cannot be changed"
+            ));
         }
     }
 

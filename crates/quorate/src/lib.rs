@@ -4,6 +4,7 @@
 //! The command line makes no decisions about clusters. [`commands`] has one file per command, [`show`] creates their output, and only [`console`]
 //! accesses the terminal.
 
+mod alert_urls;
 pub mod args;
 pub mod backup_key;
 mod build_info;
@@ -56,6 +57,11 @@ pub fn run() -> ExitCode {
         // The load balancer's health checks need a thread without other work. Forwarding uses separate threads.
         #[cfg(linux)]
         Command::Lb(commands::lb::Command::Run(_)) => runtime::Builder::new_current_thread(),
+        // These run often, and on machines with many processors.
+        #[cfg(linux)]
+        Command::Node(
+            commands::node::Command::Monitor | commands::node::Command::ForwardMetrics,
+        ) => runtime::Builder::new_current_thread(),
         _ => runtime::Builder::new_multi_thread(),
     };
     match runtime.enable_all().build() {
@@ -145,6 +151,9 @@ async fn command(
         Command::Certs(command) => commands::certs::run(command, console, reach).await,
         Command::Status(arguments) => commands::status::run(arguments, console, reach).await,
         Command::Check(arguments) => commands::status::check(arguments, console, reach).await,
+        Command::Monitor(command) => {
+            Box::pin(commands::monitor::run(command, console, reach)).await
+        }
         Command::Kubeconfig(arguments) => commands::kubeconfig::run(arguments, console).await,
         #[cfg(linux)]
         Command::Destroy(arguments) => commands::destroy::run(arguments, console).await,

@@ -212,8 +212,16 @@ impl Reach for Ssh {
         };
         let hosts = SshHosts::new(settings, lookups)
             .map_err(|error| Failure::from_error(Exit::Unexpected, &error))?;
+        // A command that needs the URLs has reported their errors with the cluster file.
+        let urls = intent
+            .spec
+            .monitoring
+            .settings()
+            .and_then(|own| crate::alert_urls::read(&cluster.path, own).ok()?);
         Ok(Environment::new(
-            hosts.restoring(cluster.restore.clone()),
+            hosts
+                .restoring(cluster.restore.clone())
+                .with_alert_urls(urls),
             infra,
         ))
     }

@@ -131,6 +131,10 @@ async fn an_upgrade_checks_cgroups_and_kernel() {
     assert_eq!(refused(Cgroup::V1, true, "6.1.0"), "");
     let text = refused(Cgroup::V1, false, "6.1.0");
     assert!(text.contains("refuses cgroup v1"), "{text}");
+    assert!(
+        text.contains("ConfigMap kube-system/kubelet-config"),
+        "{text}"
+    );
     let text = refused(Cgroup::V2, false, "4.18.0");
     assert!(text.contains("do not support Linux 4.18.0"), "{text}");
 }

@@ -289,7 +289,7 @@ fn waiting() {
 fn asked() {
     let directory = directory();
     let mut operator = Operator::start(directory.path(), &["asks"]);
-    operator.says("demo: 12 stages");
+    operator.says("demo: 13 stages");
     // `wait` would close stdin, which counts as an answer.
     let _open = operator.process.stdin.take();
     operator.interrupt();

@@ -15,7 +15,7 @@
 //! | `! fault kill-before WORDS` | what happens at the first effect of the next command that contains these words. Also `kill-during`, `kill-after`, `drop-reply` and `sleep-before` |
 //! | `! wake` | the suspended command continues |
 //! | `! forget` | this machine forgets the control-plane nodes of earlier cluster files |
-//! | `! damage FILE`, `! delete FILE` | changes or deletes a file |
+//! | `! write FILE LINE`, `! damage FILE`, `! delete FILE` | writes, changes or deletes a file |
 //! | `! show FILE` | prints a file |
 //! | `! sign DIR`, `! copy FILE FILE` | signs the requests in a folder as an external CA would, or copies a file |
 //! | `! nothing was done` | checks that the last command only observed the hosts |
@@ -163,7 +163,7 @@ async fn play(script: &str) -> String {
             if event != "rest" && !event.starts_with("wait ") {
                 allowed.extend(violations(&lab.shared.world()));
             }
-        } else if !line.starts_with('#') {
+        } else if !is_comment(line) {
             continue;
         } else if !out.is_empty() && !out.ends_with("\n\n") && !after_comment(&out) {
             out.push('\n');
@@ -179,8 +179,13 @@ async fn play(script: &str) -> String {
     out.trim_end().to_owned() + "\n"
 }
 
+/// Prometheus' text format has lines with `#` too, which are output.
+fn is_comment(line: &str) -> bool {
+    line.starts_with('#') && !line.starts_with("# HELP ") && !line.starts_with("# TYPE ")
+}
+
 fn after_comment(out: &str) -> bool {
-    out.lines().last().is_some_and(|line| line.starts_with('#'))
+    out.lines().last().is_some_and(is_comment)
 }
 
 /// The JSON output contains the expected interruptions of each stage, like the text for people.
@@ -393,6 +398,10 @@ pub async fn happen(lab: &Lab, event: &str) -> String {
             );
         }
         ("damage", file) => fs::write(lab.directory.join(file), "x").unwrap(),
+        ("write", words) => {
+            let (file, line) = words.split_once(' ').unwrap();
+            fs::write(lab.directory.join(file), format!("{line}\n")).unwrap();
+        }
         ("copy", files) => {
             let (from, to) = files.split_once(' ').unwrap();
             fs::copy(lab.directory.join(from), lab.directory.join(to)).unwrap();

@@ -1,32 +1,16 @@
 //! The results of scheduled backups, for node_exporter's textfile collector.
 
-use std::path::PathBuf;
-
 use crate::{
     facts::backups,
-    system::{
-        durable::{self, FileError},
-        paths::Paths,
-    },
+    system::{durable::FileError, paths::Paths, textfile},
 };
 
-/// The collector's directory in Debian's package, and the usual one elsewhere.
-const FOLDERS: [&str; 2] = [
-    "/var/lib/prometheus/node-exporter",
-    "/var/lib/node_exporter/textfile_collector",
-];
+const FILE: &str = "quorate-backup.prom";
 
-fn files(paths: &Paths) -> impl Iterator<Item = PathBuf> {
-    let folders = FOLDERS.map(|folder| paths.at(folder)).into_iter();
-    folders
-        .filter(|folder| folder.is_dir())
-        .map(|folder| folder.join("quorate-backup.prom"))
-}
-
-/// Writes the metrics into each of those directories that exists. Without a schedule, it removes them.
+/// Writes the metrics. Without a schedule, it removes them.
 pub(crate) fn update(paths: &Paths) -> Result<(), FileError> {
     let Some(own) = backups::look(paths)? else {
-        return files(paths).try_for_each(|file| durable::remove(&file));
+        return textfile::remove(paths, FILE);
     };
     let newest = own.newest(crate::utc::now());
     let gauges = [
@@ -61,5 +45,5 @@ pub(crate) fn update(paths: &Paths) -> Result<(), FileError> {
         format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
     });
     let text = gauges.concat() + "# EOF\n";
-    files(paths).try_for_each(|file| durable::write(&file, text.as_bytes(), 0o644))
+    textfile::write(paths, FILE, &text)
 }

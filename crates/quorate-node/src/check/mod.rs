@@ -1,6 +1,7 @@
-//! This host's part in `status` and `check`. Start at [`Checks::answer`].
+//! This host's part in `status`, `check` and `monitor test`. Start at [`Checks::answer`].
 
 mod inside;
+mod monitor;
 mod pods;
 mod served;
 mod standby;
@@ -23,6 +24,8 @@ use crate::{
         shown,
     },
 };
+
+pub(crate) use standby::without_lease;
 
 /// The label of the check's namespaces and pods.
 pub(crate) const LABEL: &str = "quorate/check";
@@ -81,6 +84,11 @@ impl Checks {
                 CheckReply::Trials(served::all(paths, &node, &pods, &peers).await?)
             }
             CheckCall::End(waits) => self.end(paths, waits).await?,
+            CheckCall::OfferUrls(urls) => {
+                durable::private_folder(&paths.run(""))?;
+                durable::write_json(&paths.run(facts::monitor::URLS), &urls).map(|()| none)?
+            }
+            CheckCall::TestMonitor => CheckReply::Tested(monitor::test(paths).await?),
             CheckCall::ReadBaseline => {
                 CheckReply::Baseline(durable::read_derived_json(&paths.state(BASELINE))?)
             }

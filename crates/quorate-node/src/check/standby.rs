@@ -59,22 +59,27 @@ pub(super) async fn look(
     };
     let (kubelets, apis, (stuck, failing_pods)) =
         tokio::join!(kubelets, failing_apis(client), Box::pin(pods));
-    let without_lease = |name: &str| {
-        Some((
-            name.to_owned(),
-            lease_error(&last_log(paths, name)?, utc::now_ms())?,
-        ))
-    };
     Ok(Standby {
-        without_lease: ["kube-controller-manager", "kube-scheduler"]
-            .into_iter()
-            .filter_map(without_lease)
-            .collect(),
+        without_lease: without_lease(paths),
         unreachable_kubelets: kubelets.into_iter().flatten().collect(),
         failing_apis: apis.map_err(ActionError::kube("listing APIServices"))?,
         without_sandbox: stuck.map_err(ActionError::kube("listing pending pods"))?,
         failing_pods,
     })
+}
+
+/// The components of this host that cannot read their Lease, each with the error.
+pub(crate) fn without_lease(paths: &Paths) -> BTreeMap<String, String> {
+    let of = |name: &str| {
+        Some((
+            name.to_owned(),
+            lease_error(&last_log(paths, name)?, utc::now_ms())?,
+        ))
+    };
+    ["kube-controller-manager", "kube-scheduler"]
+        .into_iter()
+        .filter_map(of)
+        .collect()
 }
 
 /// Requests a page that need not be JSON.

@@ -55,6 +55,8 @@ mod manifests_rendered;
 mod marked_existing;
 mod member_removed;
 mod members;
+mod metrics_shared;
+mod monitored;
 mod network;
 mod network_pods;
 mod nftables;

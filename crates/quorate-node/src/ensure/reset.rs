@@ -74,6 +74,9 @@ impl Act for state::Reset {
         not_a_member(work.seen, work.paths, node)?;
         let note = note(work)?;
         let archive_dir = ArchiveDir::open(work.paths, note.archive_dir);
+        // It would report this node as lost.
+        super::monitored::remove(work).await?;
+        super::metrics_shared::remove(work).await?;
         archive_member(work, &archive_dir, &note.data).await?;
         unpin_cilium(work.paths)?;
         links_end(work).await?;

@@ -42,6 +42,7 @@ pub(super) async fn look(
     manifests: &Seen<BTreeMap<String, Manifest>>,
     own_etcd: Option<&quorate_etcd::Client>,
     converts: bool,
+    reads_objects: bool,
 ) -> Seen<Option<ApiView>> {
     let address = match manifests.get() {
         Ok(manifests) if manifests.contains_key("kube-apiserver") => {
@@ -56,6 +57,9 @@ pub(super) async fn look(
             "kube-apiserver.yaml has no --advertise-address",
         ));
     };
+    if !reads_objects {
+        return readiness(paths, address).await;
+    }
     let is_direct = manifests
         .get()
         .is_ok_and(|manifests| webhooks::are_called_directly(&manifests["kube-apiserver"]));
@@ -119,12 +123,20 @@ async fn behind_a_learner(own_etcd: Option<&quorate_etcd::Client>) {
     }
 }
 
-async fn view(
+/// What an API server of this cluster says about itself.
+pub(crate) async fn readiness(paths: &Paths, address: SocketAddr) -> Seen<Option<ApiView>> {
+    seen(
+        "the API",
+        without_objects(paths, address)
+            .await
+            .map(|(_, view)| Some(view)),
+    )
+}
+
+async fn without_objects(
     paths: &Paths,
     address: SocketAddr,
-    converts: bool,
-    is_direct: bool,
-) -> Result<ApiView, ActionError> {
+) -> Result<(Client, ApiView), ActionError> {
     // Use a client certificate: after an anonymous request over HTTP/2, the API server responds and closes the connection.
     let client = clients::api(paths, "admin.conf", address)?;
     let (readyz, version) = tokio::join!(
@@ -159,6 +171,16 @@ async fn view(
         conversion: waits(&readyz),
         readyz,
     };
+    Ok((client, view))
+}
+
+async fn view(
+    paths: &Paths,
+    address: SocketAddr,
+    converts: bool,
+    is_direct: bool,
+) -> Result<ApiView, ActionError> {
+    let (client, view) = Box::pin(without_objects(paths, address)).await?;
     if !view.readyz.ready {
         return Ok(view);
     }

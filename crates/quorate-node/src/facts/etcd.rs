@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Instant};
 use quorate_etcd::{Client, EtcdError};
 use quorate_plan::{
     MemberId, Missing, Seen,
+    kubeadm::Peer,
     observation::{EtcdView, Manifest, Member},
 };
 
@@ -43,6 +44,15 @@ pub(super) async fn look(
             Seen::Unknown(no_answer("etcd", &err)),
             metrics::lacks_leader(manifests).await,
         ),
+    }
+}
+
+/// The state of another node's member.
+pub(crate) async fn of_peer(paths: &Paths, peer: &Peer) -> Seen<Option<EtcdView>> {
+    let what = format!("etcd on {}", peer.name);
+    match clients::etcd(paths, &peer.client_url()) {
+        Ok(client) => super::seen(&what, view(&client).await.map(Some)),
+        Err(error) => Seen::Unknown(no_answer(&what, &error)),
     }
 }
 

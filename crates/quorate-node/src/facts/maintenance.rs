@@ -54,6 +54,8 @@ pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
         upgrade_has_renewed: paths.state(RENEWED).exists(),
         settings: crate::kubernetes::settings::applied(paths)?,
         kept_backups: super::backups::kept(paths)?,
+        monitor: super::monitor::look(paths)?,
+        shared_metrics: super::monitor::shared_metrics(paths)?,
         reboot_required: paths.at("/run/reboot-required").exists(),
         completed: durable::read_text(&paths.state(COMPLETED))?,
         upgrade: durable::read_json(&paths.state(UPGRADE))?,

@@ -31,6 +31,7 @@ pub(crate) mod machine;
 pub(crate) mod maintenance;
 mod manifests;
 mod metrics;
+pub(crate) mod monitor;
 mod network_pods;
 mod node_images;
 mod nodes;
@@ -75,7 +76,7 @@ use crate::{
     },
 };
 
-pub(crate) use api::{UPLOADED_CERTS, endpoints, own_tokens};
+pub(crate) use api::{UPLOADED_CERTS, endpoints, own_tokens, readiness as api_of};
 pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, DnsPods, dns_constraint, dns_pods, own_dns_constraint};
@@ -84,6 +85,7 @@ pub(crate) use conversion::{
 };
 pub(crate) use conversion_api::unsigned;
 pub(crate) use endpoint::{ask as resolve_at, dns, has_pod_network};
+pub(crate) use etcd::of_peer as etcd_of;
 #[cfg(test)]
 pub(crate) use etcd::{counted as etcd_counted, view as etcd_view};
 pub(crate) use etcd_data::{ETCD_DATA, has_wal, member_mark};
@@ -133,7 +135,7 @@ pub(crate) async fn report(
     session_cache: &SessionCache,
 ) -> HostReport {
     let once = || async {
-        let collected = Box::pin(collect(paths, look, binary, session_cache));
+        let collected = Box::pin(collect(paths, look, binary, session_cache, true));
         let is_usual = overload::extra().is_zero();
         // On an overloaded host, a low priority would only use up the time limits.
         let report = match paths.is_host() && is_usual {
@@ -149,6 +151,18 @@ pub(crate) async fn report(
     }
     overload.note_slow_host(Instant::now());
     overload.scope(Instant::now(), once()).await.0
+}
+
+/// Like [`report`], without the objects in the API. Their lists grow with the cluster.
+pub(crate) async fn report_for_monitor(paths: &Paths, look: &Look, binary: &str) -> HostReport {
+    Box::pin(collect(
+        paths,
+        look,
+        binary,
+        &SessionCache::default(),
+        false,
+    ))
+    .await
 }
 
 /// Whether a fact of the host itself has missed its time limit.
@@ -177,6 +191,7 @@ async fn collect(
     look: &Look,
     binary: &str,
     session_cache: &SessionCache,
+    reads_objects: bool,
 ) -> HostReport {
     let tools = Tools::default();
     // The manifests show where etcd and the API server listen. They are the only fact that others depend on.
@@ -194,7 +209,13 @@ async fn collect(
         let converts = look.conversion.is_some();
         let ((etcd, lacks_leader), mut api) = tokio::join!(
             Box::pin(etcd::look(&own_etcd, &with_etcd, session_cache)),
-            Box::pin(api::look(paths, &with_api, connected, converts)),
+            Box::pin(api::look(
+                paths,
+                &with_api,
+                connected,
+                converts,
+                reads_objects
+            )),
         );
         let member = etcd.get().ok().and_then(Option::as_ref);
         let has_leader = member.map(|member| member.leader.is_some());

@@ -83,7 +83,12 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
     }
     let placeholders: BTreeSet<Option<String>> =
         durable::read_json(&paths.state(UNSIGNED))?.unwrap_or_default();
+    let mut authorities = Vec::new();
+    for name in PUBLIC.into_iter().filter(|name| name.ends_with(".crt")) {
+        authorities.extend(read_certificate(&paths.pki(name))?.map(|ca| ca.not_after));
+    }
     Ok(Pki {
+        ca_not_after: authorities.into_iter().min(),
         unsigned: certificates
             .iter()
             .filter(|(_, one)| placeholders.contains(&one.digest))

@@ -66,7 +66,12 @@ pub(crate) fn install(paths: &Paths, hash: &str) -> Result<String, FileError> {
         return Ok(program);
     }
     let mut units = String::new();
-    for unit in ["quorate-lb.service", "quorate-backup.service"] {
+    for unit in [
+        "quorate-lb.service",
+        "quorate-backup.service",
+        "quorate-monitor.service",
+        "quorate-metrics@.service",
+    ] {
         units.extend(durable::read_text(&paths.unit(unit))?);
     }
     let folder = paths.at(LABELLED);

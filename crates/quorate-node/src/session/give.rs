@@ -14,7 +14,7 @@ use crate::{
         clients,
         token::{self, Token},
     },
-    seal::{CA_FILES, CaSet, ClusterCa, JoinToken, seal},
+    seal::{CA_FILES, CaSet, ClusterCa, JoinToken, SealedUrls, seal},
     system::{
         durable::{self, FileError},
         paths::Paths,
@@ -59,6 +59,10 @@ pub(crate) async fn give(
             seal(&ClusterCa { pem }, to)?
         }
         SecretTransfer::JoinToken { .. } => seal(&join_token(paths).await?, to)?,
+        SecretTransfer::AlertUrls { .. } => {
+            let json = Zeroizing::new(clients::needed(paths.state(facts::monitor::URLS))?);
+            seal(&SealedUrls { json }, to)?
+        }
     })
 }
 

@@ -16,3 +16,4 @@ pub(crate) mod random;
 pub(crate) mod removal;
 pub(crate) mod resolve;
 pub(crate) mod shown;
+pub(crate) mod textfile;

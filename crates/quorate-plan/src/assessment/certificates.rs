@@ -94,7 +94,7 @@ pub(super) fn first_of_each_node(intent: &Intent, seen: &Observation) -> Vec<Exp
     machines.filter_map(|(node, ..)| on(node, seen)).collect()
 }
 
-fn on(node: &NodeName, seen: &Observation) -> Option<Expiry> {
+pub(super) fn on(node: &NodeName, seen: &Observation) -> Option<Expiry> {
     let facts = seen.host(node).ok()?;
     let pki = facts.pki.get().ok()?;
     let now_s = (facts.machine.get().ok()?.clock_ms / 1000).cast_signed();

@@ -17,7 +17,7 @@ use crate::{
 const NODE_FREE_MIN: u64 = 1 << 30;
 
 /// The facts that a responding host failed to read. The checks that need them skip this host.
-fn unreadable(node: &NodeName, facts: &HostFacts) -> impl Iterator<Item = Missing> {
+pub(super) fn unreadable(node: &NodeName, facts: &HostFacts) -> impl Iterator<Item = Missing> {
     let needed = [
         facts.machine.get().err(),
         facts.pki.get().err(),

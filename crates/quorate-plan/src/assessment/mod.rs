@@ -16,11 +16,13 @@ mod etcd;
 mod hosts;
 mod kube_vip;
 mod notices;
+mod on_node;
 pub mod pending;
 mod problem;
 mod roles;
 mod sharing;
 mod standbys;
+mod summary;
 mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,9 +41,11 @@ pub use catalogue::ProblemKind;
 pub use certificates::Expiry;
 pub use kube_vip::is_behind_kube_vip;
 pub use notices::{Notice, NoticeKind, all as notices};
+pub use on_node::{Findings, RECENT_MAX_S, Watch};
 pub use problem::{Next, Problem};
 pub use roles::{Role, RoleHolders};
 pub use sharing::SharedAddress;
+pub use summary::{Metrics, Summary, Verdict};
 pub use support::Support;
 
 /// The state of the cluster, compared with its file.

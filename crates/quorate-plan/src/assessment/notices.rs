@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Intent, Observation,
     derived::{calico, edited, next_boot, revocation},
+    observation::Monitor,
 };
 
 /// Something that is no problem.
@@ -33,6 +34,8 @@ pub enum NoticeKind {
     CalicoAddress,
     /// An API server has other settings than its peers, which change no answer.
     FlagsDiffer,
+    /// A node's monitor does not run, or a call of a URL has failed.
+    Monitor,
     /// A command would change something.
     Pending,
     /// `apply` would be refused.
@@ -60,6 +63,9 @@ pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
                 "containerd does not start at boot: run `systemctl enable containerd` there"
                     .to_owned(),
             );
+        }
+        for what in seen.monitor(node).into_iter().flat_map(of_monitor) {
+            note(NoticeKind::Monitor, what);
         }
         let files = edited::all(spec, facts);
         if !files.is_empty() && edited::breakage(spec, facts).is_none() {
@@ -95,4 +101,18 @@ pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
         });
     }
     found
+}
+
+fn of_monitor(monitor: &Monitor) -> impl Iterator<Item = String> {
+    const IDLE_MAX_S: u64 = 300;
+    let idle = (monitor.idle_s > IDLE_MAX_S).then(|| format!(
+        "its monitor has not run for {} minutes: run `systemctl start quorate-monitor.timer` there, and read `journalctl -u quorate-monitor`",
+        monitor.idle_s / 60
+    ));
+    let failures = monitor.failures.iter().map(|(receiver, why)| {
+        format!(
+            "its last call of the {receiver} has failed: {why}; `quorate monitor test` tries again"
+        )
+    });
+    idle.into_iter().chain(failures)
 }

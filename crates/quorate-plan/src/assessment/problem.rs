@@ -82,6 +82,15 @@ impl Problem {
         }
     }
 
+    /// A problem that a node has found on itself. Its next step stays.
+    pub(super) fn found_by(self, node: &NodeName) -> Self {
+        Self {
+            about: self.about.or(Some(node.clone())),
+            cause: None,
+            ..self
+        }
+    }
+
     /// Replaces the next step by a command.
     pub(super) fn run(self, command: impl Into<String>) -> Self {
         Self {

@@ -164,6 +164,7 @@ impl Intent {
                 timers: spec.timers,
                 settings: Default::default(),
                 backups: spec.backups.clone(),
+                monitoring: Default::default(),
                 drill: Default::default(),
                 operator: Default::default(),
             }

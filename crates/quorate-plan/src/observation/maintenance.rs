@@ -44,6 +44,12 @@ pub struct Maintenance {
     /// The backups that are left on a host without a schedule, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_backups: Vec<BackupSummary>,
+    /// Its monitor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor: Option<Box<super::Monitor>>,
+    /// The ports at which it shares the components' metrics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_metrics: Option<Box<super::SharedMetrics>>,
 }
 
 impl Maintenance {

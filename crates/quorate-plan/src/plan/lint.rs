@@ -394,6 +394,8 @@ impl<'a> Reader<'a> {
             | HostState::DnsSpread(_)
             | HostState::Drained(_)
             | HostState::BackupsScheduled(_)
+            | HostState::Monitored(_)
+            | HostState::MetricsShared(_)
             | HostState::RestoreStaged(_)
             | HostState::RestoreFinished(_)
             | HostState::RestoreWritable(_)

@@ -11,6 +11,7 @@ mod hosts;
 mod images;
 mod join;
 mod leaving;
+mod monitoring;
 mod renewing;
 mod sharing;
 mod target;
@@ -212,6 +213,9 @@ impl<'a> Convergence<'a> {
         if self.bootstrap.is_none() {
             self.disarm(draft, &first)?;
             self.serving(draft, &established);
+        } else {
+            // After the bootstrap, nothing shows that the cluster is new. Nodes that join later follow these.
+            self.monitor(draft, &established);
         }
         // The guard comes before any client is sent to these nodes.
         self.guard(draft, &established);
@@ -243,6 +247,7 @@ impl<'a> Convergence<'a> {
             let steps = self.bootstrap_finished(&established);
             draft.stage(self.seen, "Finish the bootstrap", None, steps);
         }
+        self.monitor(draft, self.spec.control_plane.keys());
         self.inherit_backups(draft, self.spec.control_plane.keys());
         self.workers(draft, &first);
         if self.bootstrap.is_none() {
@@ -449,6 +454,10 @@ impl<'a> Convergence<'a> {
             .collect();
         self.endpoint_responds(draft, &steps);
         draft.stage(self.seen, "Join the workers", None, steps);
+        self.share_metrics(
+            draft,
+            self.spec.workers.keys().filter(|node| self.meant(node)),
+        );
         let gone = self.host(
             first,
             HostState::TokensDeleted(state::TokensDeleted {}),

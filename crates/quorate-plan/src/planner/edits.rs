@@ -100,6 +100,17 @@ fn changed_by(
                     ends.extend(differs.then_some("/quorate-backup.timer"));
                 }
             }
+            HostState::Monitored(new) => {
+                let differs = seen
+                    .monitor(node)
+                    .is_some_and(|own| own.binary != new.binary);
+                ends.extend(
+                    (differs && new.settings.is_some()).then_some("/quorate-monitor.service"),
+                );
+            }
+            HostState::MetricsShared(new) if new.metrics.is_some() => {
+                ends.extend(["/quorate-metrics.socket", "/quorate-metrics@.service"])
+            }
             HostState::KubeletUpgraded(new) => {
                 ends.extend(["/bin/kubelet", "/bin/kubeadm"]);
                 // Each minor version has its own repository.

@@ -546,6 +546,9 @@ impl<'a> Restoration<'a> {
             schedule,
             spec.control_plane.keys().filter(lacks_schedule),
         );
+        let lacks_monitor = |node: &&NodeName| seen.monitor(node).is_none();
+        self.cluster
+            .monitor(draft, spec.control_plane.keys().filter(lacks_monitor));
         // The record of the survivor shows whether a recovery is finished, so it comes last.
         let joined = spec
             .peers()

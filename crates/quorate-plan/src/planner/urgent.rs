@@ -73,6 +73,8 @@ pub(super) fn can_wait(step: &Step) -> bool {
                 | HostState::SharedAddress(_)
                 | HostState::SharedAddressRemoved(_)
                 | HostState::SharedAddressPeerRemoved(_)
+                | HostState::Monitored(_)
+                | HostState::MetricsShared(_)
                 | HostState::Network(_)
                 | HostState::ClusterDns(_)
         ),

@@ -1,4 +1,4 @@
-//! The requests of `status` and `check` to a host. None needs the lock. Only a namespace of the check's own and a baseline are written.
+//! The requests of `status`, `check` and `monitor test` to a host. None needs the lock, and none changes what the host or the cluster runs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     NodeName,
     kubeadm::Peer,
-    observation::{Standby, Trial, TrialKind},
+    observation::{Receiver, Standby, Trial, TrialKind, TrialResult},
+    spec::monitoring::AlertUrls,
 };
 
 /// A request.
@@ -41,6 +42,10 @@ pub enum CheckCall {
     ReadBaseline,
     /// To a node: keep this baseline, or none.
     KeepBaseline(Option<Baseline>),
+    /// To a control-plane node: keep these URLs in memory, for the step that names their digest.
+    OfferUrls(AlertUrls),
+    /// To a control-plane node: let your monitor send a test message. Ends with [`CheckReply::Tested`].
+    TestMonitor,
 }
 
 /// A response. Calls that name none end with [`CheckReply::Trials`].
@@ -57,6 +62,8 @@ pub enum CheckReply {
     Trials(Vec<Trial>),
     /// The baseline that the host keeps.
     Baseline(Option<Baseline>),
+    /// The result for each URL that the monitor has.
+    Tested(BTreeMap<Receiver, TrialResult>),
 }
 
 /// The running pods of a check.

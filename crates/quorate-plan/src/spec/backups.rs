@@ -4,9 +4,7 @@ use std::{num::NonZeroU16, ops::Range};
 
 use super::{
     findings::Findings,
-    raw::{At, Backups, BackupsKey},
-    read::Read,
-    yaml::{Node, Value},
+    raw::{At, Backups},
 };
 use crate::{primitives::diagnostic::Code, spec::schedule::BackupSchedule};
 
@@ -68,16 +66,4 @@ pub(super) fn check(findings: &mut Findings<'_>, keys: Backups) -> BackupSchedul
         }
     }
     schedule
-}
-
-impl Read for BackupsKey {
-    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
-        let keys = match &node.value {
-            Value::Scalar { .. } => At::<bool>::read(findings, node)?
-                .value
-                .then(Backups::default),
-            Value::List(_) | Value::Map(_) => Some(Backups::read(findings, node)?),
-        };
-        Some(Self(keys))
-    }
 }

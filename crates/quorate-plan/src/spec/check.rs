@@ -89,6 +89,7 @@ pub(super) fn check(
         .backups
         .and_then(|key| key.0)
         .map(|keys| super::backups::check(findings, keys));
+    let monitoring = super::monitoring::check(findings, file.monitoring, &settings);
     let drill = super::drill::check(findings, file.drill.unwrap_or_default());
     let bring_up = bootstrap(findings, control_plane.bootstrap, control_plane.bring_up);
     let control_plane_nodes = ways.group(
@@ -200,6 +201,7 @@ pub(super) fn check(
         timers,
         settings,
         backups,
+        monitoring,
         drill,
         operator,
         installs_nothing: file.components.as_ref().is_some_and(|components| {

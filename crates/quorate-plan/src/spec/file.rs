@@ -3,7 +3,7 @@
 use super::{
     BringUp,
     findings::Findings,
-    raw::{ApiVersion, At, CniKey, File, Host, KEYS},
+    raw::{ApiVersion, At, CniKey, File, Host, KEYS, Switch},
     read::{Read, missing_key, present, shown, unknown_key, word},
     yaml::{Node, Value},
 };
@@ -74,6 +74,15 @@ impl Read for At<CniKey> {
                 read
             }
         }
+    }
+}
+
+impl<T: Read + Default> Read for Switch<T> {
+    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
+        Some(Self(match &node.value {
+            Value::Scalar { .. } => At::<bool>::read(findings, node)?.value.then(T::default),
+            Value::List(_) | Value::Map(_) => Some(T::read(findings, node)?),
+        }))
     }
 }
 

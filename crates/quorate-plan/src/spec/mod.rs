@@ -14,6 +14,7 @@ mod file;
 mod findings;
 mod hosts;
 mod inventory;
+pub mod monitoring;
 mod nets;
 mod network;
 mod packages;
@@ -23,6 +24,7 @@ mod raw;
 mod read;
 pub mod s3_url;
 pub mod schedule;
+mod schema;
 mod settings;
 mod system;
 mod target_group;
@@ -41,7 +43,7 @@ use crate::{
     ClusterName, NodeName,
     control_plane::{settings::SettingsSpec, timers::TimersSpec},
     primitives::address::{EndpointName, Peer},
-    spec::schedule::BackupSchedule,
+    spec::{monitoring::MonitoringSpec, schedule::BackupSchedule},
 };
 
 pub use access::OperatorAccess;
@@ -50,7 +52,7 @@ pub use drill::{DrillSpec, Objective};
 pub use inventory::{Inventory, Listed};
 pub use packages::{Official, Packages, Proxy};
 pub use parse::{mentions_backups, parse, parse_with};
-pub use raw::schema;
+pub use schema::schema;
 pub use system::LocalSystem;
 pub use target_group::TargetGroup;
 
@@ -96,6 +98,9 @@ pub struct Spec {
     /// The backup schedule. `None`: the nodes keep the one that they have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupSchedule>,
+    /// The monitor on the control-plane nodes, and who may read the components' metrics.
+    #[serde(default, skip_serializing_if = "MonitoringSpec::is_kept")]
+    pub monitoring: MonitoringSpec,
     /// The objectives of drills.
     #[serde(default, skip_serializing_if = "DrillSpec::is_empty")]
     pub drill: DrillSpec,

@@ -124,11 +124,7 @@ pub(super) fn of_hosts(
     everyone: &[&Found],
 ) -> Vec<String> {
     let Some(key) = key else { return Vec::new() };
-    let one = |text: &At<String>| {
-        let address = Net::parse(&format!("{}/32", text.value)).ok();
-        address.or_else(|| Some(read(findings, Some(text), "10.0.0.0/24", 0..0)?.net))
-    };
-    let Some(nets) = key.value.iter().map(one).collect::<Option<Vec<_>>>() else {
+    let Some(nets) = listed(findings, key) else {
         return Vec::new();
     };
     if let Some(host) = everyone
@@ -144,6 +140,15 @@ pub(super) fn of_hosts(
             .label = format!("expected a network with {}", host.address);
     }
     nets.iter().map(ToString::to_string).collect()
+}
+
+/// A list of networks and single addresses. `None`: one is invalid, which was reported.
+pub(super) fn listed(findings: &mut Findings<'_>, key: &At<Vec<At<String>>>) -> Option<Vec<Net>> {
+    let one = |text: &At<String>| {
+        let address = Net::parse(&format!("{}/32", text.value)).ok();
+        address.or_else(|| Some(read(findings, Some(text), "10.0.0.0/24", 0..0)?.net))
+    };
+    key.value.iter().map(one).collect()
 }
 
 /// The networks of pods and services. Reports a network that overlaps another one or contains a host.

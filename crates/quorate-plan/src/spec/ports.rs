@@ -15,6 +15,29 @@ pub const BALANCER_ON_CONTROL_PLANE: u16 = 7443;
 /// The port on which a control-plane node receives the copy of a scheduled backup. It has no row of its own, because the cluster works without it.
 pub const BACKUP_COPY: u16 = 2382;
 
+/// The ports at which etcd, the controller manager and the scheduler serve metrics on the loopback address.
+pub const CONTROL_PLANE_METRICS: [(&str, u16); 3] = [
+    ("etcd", 2381),
+    ("kube-controller-manager", 10257),
+    ("kube-scheduler", 10259),
+];
+
+/// The same for kube-proxy.
+const PROXY_METRICS: u16 = 10249;
+
+/// The ports with metrics on a node.
+pub fn of_metrics(spec: &Spec, node: &crate::NodeName) -> std::collections::BTreeSet<u16> {
+    let is_control_plane = spec.control_plane.contains_key(node);
+    let has_proxy =
+        !spec.network.without_kube_proxy && (is_control_plane || spec.workers.contains_key(node));
+    let own = CONTROL_PLANE_METRICS
+        .into_iter()
+        .filter(|_| is_control_plane);
+    own.map(|(_, port)| port)
+        .chain(has_proxy.then_some(PROXY_METRICS))
+        .collect()
+}
+
 /// A group of machines or clients at one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Party {

@@ -166,7 +166,10 @@ groups! {
         etcd = "etcd": optional Etcd,
         /// Scheduled backups. Without this key, `quorate apply` gives a new cluster the default schedule, and an existing cluster keeps what it has.
         /// `true` sets the default schedule. `false` sets none, not even in a new cluster, and does not remove one.
-        backups = "backups": optional BackupsKey,
+        backups = "backups": optional Switch<Backups>,
+        /// The [monitor](monitoring.md) on the control-plane nodes. Without this key, a new cluster gets it, and an existing cluster keeps what it has.
+        /// `true` adds it, and `false` removes it.
+        monitoring = "monitoring": optional Switch<Monitoring>,
         /// What `quorate drill` expects of the cluster.
         drill = "drill": optional Drill,
     }
@@ -202,6 +205,19 @@ groups! {
         recipients = "recipients": optional At<Vec<At<String>>>,
         /// The nodes also upload each backup here: `s3://BUCKET/PREFIX`, with `?region=REGION` and `&endpoint=URL` if needed.
         s3 = "s3": optional At<String>,
+    }
+
+    /// A timer on each control-plane node judges the control plane every minute. `quorate apply` applies a change. Files are relative to this file.
+    Monitoring "monitoring" {
+        /// A file with a URL that the nodes call every minute, while the cluster survives a loss and its scheduled backups are recent.
+        heartbeat_url_file = "heartbeatUrlFile": optional At<String>,
+        /// A file with a URL that gets a message when the verdict changes.
+        webhook_url_file = "webhookUrlFile": optional At<String>,
+        /// The format of that message. Default: `json`.
+        webhook_format = "webhookFormat": optional At<FormatKey>,
+        /// The networks or addresses that may read the [metrics](monitoring.md#metrics-of-the-components) of etcd, controller manager, scheduler
+        /// and kube-proxy. Default: none.
+        metrics_from = "metricsFrom": optional At<Vec<At<String>>>,
     }
 
     /// Settings of the API servers. Files are relative to this file, and may not contain secrets.
@@ -441,6 +457,16 @@ words! {
         Unmanaged = "unmanaged",
     }
 
+    /// The format of a webhook's messages.
+    FormatKey {
+        /// One field for each fact.
+        Json = "json",
+        /// Text for an incoming webhook of Slack.
+        Slack = "slack",
+        /// The same for Mattermost.
+        Mattermost = "mattermost",
+    }
+
     /// A load balancer.
     BalancerKind {
         /// `quorate lb`, which Quorate installs.
@@ -541,54 +567,17 @@ impl JsonSchema for CniKey {
     }
 }
 
-/// The value of `backups`. `None`: it is `false`.
+/// A group of keys, or `true` for its defaults. `None`: it is `false`.
 #[derive(Debug)]
-pub(super) struct BackupsKey(pub(super) Option<Backups>);
+pub(super) struct Switch<T>(pub(super) Option<T>);
 
-impl JsonSchema for BackupsKey {
+impl<T: JsonSchema> JsonSchema for Switch<T> {
     fn schema_name() -> Cow<'static, str> {
-        Backups::schema_name()
+        T::schema_name()
     }
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let mut schema = Backups::json_schema(generator);
+        let mut schema = T::json_schema(generator);
         schema.insert("type".into(), serde_json::json!(["object", "boolean"]));
         schema
-    }
-}
-
-/// The JSON Schema of the cluster file (draft 2020-12).
-pub fn schema() -> serde_json::Value {
-    let mut schema = schemars::schema_for!(File).to_value();
-    without_null(&mut schema);
-    schema
-}
-
-/// Removes `null` from the schema, because a key can be missing but never `null`. The types here are only optional because a mistake may leave them
-/// empty.
-fn without_null(value: &mut serde_json::Value) {
-    use serde_json::Value;
-    match value {
-        Value::Object(map) => {
-            if let Some(Value::Array(types)) = map.get_mut("type") {
-                types.retain(|name| name != "null");
-                if let [only] = types.as_slice() {
-                    let only = only.clone();
-                    map.insert("type".into(), only);
-                }
-            }
-            if let Some(Value::Array(any)) = map.get_mut("anyOf") {
-                any.retain(|schema| schema.get("type").is_none_or(|name| name != "null"));
-                if let [Value::Object(only)] = any.as_slice() {
-                    let only = only.clone();
-                    map.shift_remove("anyOf");
-                    for (key, value) in only {
-                        map.entry(key).or_insert(value);
-                    }
-                }
-            }
-            map.values_mut().for_each(without_null);
-        }
-        Value::Array(items) => items.iter_mut().for_each(without_null),
-        _ => {}
     }
 }

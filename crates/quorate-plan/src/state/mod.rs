@@ -59,6 +59,8 @@ mod maintained;
 mod manifests_rendered;
 mod marked_existing;
 mod member_removed;
+mod metrics_shared;
+mod monitored;
 mod network;
 mod nftables;
 mod node_deleted;
@@ -308,6 +310,8 @@ macro_rules! host_states {
             manifests_rendered::ManifestsRendered = "rehearsed",
             marked_existing::MarkedExisting = "markedExisting",
             member_removed::MemberRemoved = "memberGone",
+            metrics_shared::MetricsShared = "metricsShared",
+            monitored::Monitored = "monitored",
             network::Network = "network",
             nftables::Nftables = "nftables",
             node_deleted::NodeDeleted = "nodeGone",

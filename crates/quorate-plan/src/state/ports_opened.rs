@@ -29,6 +29,9 @@ pub struct PortsOpened {
     pub sources: Vec<String>,
     /// The network of pods, whose packets are accepted and forwarded. `None`: the host runs no pods.
     pub pods: Option<String>,
+    /// Networks, each with a TCP port at which it may read metrics.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub metrics: Vec<(String, u16)>,
 }
 
 impl PortsOpened {
@@ -61,7 +64,12 @@ impl PortsOpened {
                     .map(|machine| machine.address.to_string()),
             );
         }
+        let metrics = spec.monitoring.metrics_from().iter().flat_map(|network| {
+            let ports = ports::of_metrics(spec, node).into_iter();
+            ports.map(|port| (network.clone(), port))
+        });
         Some(Self {
+            metrics: metrics.collect(),
             node: Peer {
                 name: node.clone(),
                 address: machine.address,
@@ -123,6 +131,13 @@ impl PortsOpened {
                 rules.join(" ")
             ));
         }
+        for_all.extend(self.metrics.iter().map(|(network, port)| {
+            let rule = match firewall {
+                Firewall::Ufw => format!("port {port} proto tcp"),
+                Firewall::Firewalld => format!("port port={port} protocol=tcp"),
+            };
+            add.replace("$s", &plain(network)).replace("$r", &rule)
+        }));
         let (all, address) = (for_all.join("; "), self.node.address);
         match firewall {
             Firewall::Ufw => all,
@@ -148,7 +163,12 @@ impl EndState for PortsOpened {
         let internal = self.internal.iter().map(|(protocol, port)| {
             format!("{} for {}", protocol.with(*port), self.sources.join(", "))
         });
+        let metrics = self
+            .metrics
+            .iter()
+            .map(|(network, port)| format!("TCP {port} for {network}"));
         api.chain(internal)
+            .chain(metrics)
             .chain(
                 self.pods
                     .iter()

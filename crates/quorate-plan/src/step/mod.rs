@@ -78,13 +78,21 @@ pub enum SecretTransfer {
         /// The host that creates it.
         from: NodeName,
     },
+    /// The URLs of the monitor, if the operator's machine does not have them.
+    AlertUrls {
+        /// The host that provides them.
+        from: NodeName,
+    },
 }
 
 impl SecretTransfer {
     /// The host that provides the data.
     pub fn from(&self) -> &NodeName {
         match self {
-            Self::CaSet { from } | Self::ClusterCa { from } | Self::JoinToken { from } => from,
+            Self::CaSet { from }
+            | Self::ClusterCa { from }
+            | Self::JoinToken { from }
+            | Self::AlertUrls { from } => from,
         }
     }
 }
@@ -153,6 +161,8 @@ pub enum Reason {
     Restores,
     /// The cluster has a backup schedule.
     BacksUp,
+    /// The cluster has these settings for its monitoring.
+    Monitors,
 }
 
 impl Step {

@@ -39,6 +39,7 @@ impl fmt::Display for Reason {
             Self::Keeps => "a rollback needs the original settings",
             Self::Restores => "the cluster is restored from a snapshot",
             Self::BacksUp => "the cluster has this backup schedule",
+            Self::Monitors => "the cluster has these settings for its monitoring",
             Self::TakenBack => "the conversion is rolled back",
         })
     }

@@ -111,7 +111,10 @@ impl Hosts for SshHosts {
         };
         let within = match &call {
             CheckCall::Start(images) => CHECK_MAX + Duration::from_secs(images.len() as u64),
-            CheckCall::Connect(..) | CheckCall::Serve(..) | CheckCall::End(_) => CHECK_MAX,
+            CheckCall::Connect(..)
+            | CheckCall::Serve(..)
+            | CheckCall::End(_)
+            | CheckCall::TestMonitor => CHECK_MAX,
             _ => QUESTION_MAX,
         };
         let call = Call::Check(Box::new(call));
@@ -267,13 +270,24 @@ impl Hosts for SshHosts {
 }
 
 impl SshHosts {
-    /// Transfers the images and bundle files that an action needs.
+    /// Transfers the images, bundle files and URLs that an action needs.
     async fn deliver(
         &self,
         on: &NodeName,
         ensure: &HostState,
         progress: &mut dyn FnMut(String),
     ) -> Result<(), HostError> {
+        if let (HostState::Monitored(state), Some(urls)) = (ensure, &self.alert_urls)
+            && state
+                .settings
+                .as_ref()
+                .is_some_and(|own| own.urls == Some(urls.digest()))
+        {
+            return self
+                .check(on, CheckCall::OfferUrls(urls.clone()))
+                .await
+                .map(drop);
+        }
         if let HostState::RestoreStaged(_) = ensure {
             let sent = self.send_backup(on, progress).await;
             return sent.map_err(|failure| transfer_error(on, &failure));

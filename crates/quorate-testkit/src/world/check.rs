@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     NodeName,
-    observation::{Standby, Trial, TrialKind, TrialResult},
+    observation::{Receiver, Standby, Trial, TrialKind, TrialResult},
     protocol::check::{CheckCall, CheckReply, Pod, Pods},
 };
 
@@ -50,8 +50,14 @@ impl World {
                     .map(|name| (name.to_owned(), "Unauthorized".to_owned()))
                     .into_iter()
                     .collect();
+                let api = Some(self.fault(on, "api")).filter(|name| !name.is_empty());
+                let failing_apis = api
+                    .map(|name| (name.to_owned(), "service unavailable".to_owned()))
+                    .into_iter()
+                    .collect();
                 CheckReply::Standby(Box::new(Standby {
                     without_lease,
+                    failing_apis,
                     ..Standby::default()
                 }))
             }
@@ -115,9 +121,21 @@ impl World {
                 )
             }
             CheckCall::End(_) => CheckReply::Trials(vec![passed(TrialKind::Deletion, None)]),
-            CheckCall::Listen(_) | CheckCall::ReadBaseline | CheckCall::KeepBaseline(_) => {
-                CheckReply::Trials(Vec::new())
+            CheckCall::TestMonitor => {
+                let monitor = self.machine(on).disk.maintenance.monitor.as_ref();
+                let failure = monitor.and_then(|own| own.failures.get(&Receiver::Webhook).cloned());
+                CheckReply::Tested(
+                    [(
+                        Receiver::Webhook,
+                        failure.map_or(TrialResult::Passed, TrialResult::Failed),
+                    )]
+                    .into(),
+                )
             }
+            CheckCall::OfferUrls(_)
+            | CheckCall::Listen(_)
+            | CheckCall::ReadBaseline
+            | CheckCall::KeepBaseline(_) => CheckReply::Trials(Vec::new()),
         }
     }
 }

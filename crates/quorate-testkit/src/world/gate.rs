@@ -26,6 +26,7 @@ pub(super) enum Contents {
     CaSet { authority: String },
     ClusterCa { ca: String },
     JoinToken { id: String, ca: String },
+    AlertUrls,
 }
 
 /// The cluster CA of a CA set.
@@ -167,6 +168,7 @@ impl World {
             SecretTransfer::ClusterCa { .. } => Contents::ClusterCa {
                 ca: cluster_ca(&authority),
             },
+            SecretTransfer::AlertUrls { .. } => Contents::AlertUrls,
             SecretTransfer::JoinToken { .. } => {
                 let kube = self
                     .kube_mut(from)

@@ -333,6 +333,8 @@ impl World {
         machine.disk.backups = None;
         machine.disk.restore = None;
         machine.disk.maintenance.upgrade = None;
+        machine.disk.maintenance.monitor = None;
+        machine.disk.maintenance.shared_metrics = None;
         machine.disk.maintenance.settings = Default::default();
         machine.disk.rendered = None;
         machine.disk.pki = Pki::default();

@@ -22,6 +22,7 @@ mod leave;
 mod lost;
 pub mod machine;
 mod maintenance;
+mod monitor;
 pub mod nlb;
 mod old;
 mod report;

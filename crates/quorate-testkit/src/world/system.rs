@@ -89,7 +89,7 @@ impl World {
 
     /// For `set` in scripts: `nft=missing`, `lacks-modules=A,B`, `firewall=ufw`, `closed=PORT,PORT`, `address=fixed`, `flannel=ADDRESS`, `runtime=SOCKET`,
     /// `containerd=VERSION`, `kube-vip=ADDRESS`, `calico=ADDRESS`, `lost-at-boot=SETTING`, `cgroup-driver=other`, and
-    /// for checks `pods=fail`, `pods=after-boot`, `pods=tainted`, `network=fail`, `names=fail` and `lease=COMPONENT`.
+    /// for checks `pods=fail`, `pods=after-boot`, `pods=tainted`, `network=fail`, `names=fail`, `webhook=STATUS`, `api=GROUP/VERSION` and `lease=COMPONENT`.
     pub(crate) fn set_system(&mut self, node: &NodeName, key: &str, value: &str) {
         let items = value.split_terminator(',');
         match key {
@@ -130,13 +130,30 @@ impl World {
                     object.other_flannel_address = value.parse().ok();
                 }
             }
-            "pods" | "lease" | "network" | "names" => {
+            "pods" | "lease" | "api" | "network" | "names" => {
                 let boot = self.boot_id(node);
                 let value = value.replace("after-boot", &format!("after {boot}"));
                 self.machine_mut(node)
                     .hardware
                     .faults
                     .insert(key.to_owned(), value);
+            }
+            "webhook" => {
+                let monitor = self
+                    .machine_mut(node)
+                    .disk
+                    .maintenance
+                    .monitor
+                    .as_mut()
+                    .expect("a monitor");
+                let failure = (
+                    quorate_plan::observation::Receiver::Webhook,
+                    format!("the server answers {value}"),
+                );
+                monitor.failures = [failure]
+                    .into_iter()
+                    .filter(|_| !value.is_empty())
+                    .collect();
             }
             "calico" => {
                 let clusters = self.clusters.values_mut();

@@ -20,7 +20,7 @@ fn cluster() -> Cluster {
     }
 }
 
-fn grown(intent: &Intent) -> World {
+pub fn grown(intent: &Intent) -> World {
     let mut world = World::new(&intent.spec);
     let Planning { plan, refused, .. } = plan(intent, &world.observe(intent));
     assert_eq!(refused, []);

@@ -7,6 +7,7 @@ mod endpoint;
 mod existing;
 mod golden;
 mod large;
+mod monitor;
 mod nlb;
 mod official;
 mod plans;

@@ -247,6 +247,9 @@ components: { source: official }
     out += "
 # Each control-plane node keeps verified, encrypted backups. Add `s3: s3://BUCKET/PREFIX` for copies that outlive the nodes.
 backups: { everyHours: 12, keep: 5 }
+
+# The nodes judge the control plane every minute. To hear from them, name files that contain URLs.
+# monitoring: { heartbeatUrlFile: heartbeat.url, webhookUrlFile: webhook.url }
 ";
     if let Some(bundle) = &arguments.bundle {
         out += &format!("\ncomponents: {}\n", bundle_components(bundle)?);

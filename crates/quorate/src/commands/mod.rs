@@ -27,6 +27,7 @@ pub mod lint;
 pub mod local;
 pub mod lock;
 pub mod maintain;
+pub mod monitor;
 #[cfg(not(linux))]
 pub mod needs_linux;
 #[cfg(linux)]

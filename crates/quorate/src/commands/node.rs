@@ -45,6 +45,10 @@ pub enum Command {
     ScheduledBackup,
     /// Clean up after a scheduled backup, and record that it was killed if systemd says so.
     AfterScheduledBackup,
+    /// Judge the control plane once, and report the verdict.
+    Monitor,
+    /// Forward the connection on stdin to a component's metrics.
+    ForwardMetrics,
 }
 
 /// Runs the command.
@@ -107,6 +111,17 @@ pub async fn run(command: &Command, console: &mut Console) -> Result<(), Failure
                 .await
                 .map_err(failed)
         }
+        Command::Monitor => {
+            let voice = console.voice();
+            Box::pin(quorate_node::run_monitor(&Paths::host(), &|line| {
+                voice.say(line)
+            }))
+            .await
+            .map_err(failed)
+        }
+        Command::ForwardMetrics => quorate_node::forward_metrics(&Paths::host())
+            .await
+            .map_err(failed),
         Command::AfterScheduledBackup => {
             let [result, status] = ["SERVICE_RESULT", "EXIT_STATUS"]
                 .map(|name| std::env::var(name).unwrap_or_else(|_| "unknown".to_owned()));

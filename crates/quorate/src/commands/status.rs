@@ -4,13 +4,17 @@ mod report;
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use quorate_exec::{check, fence, observe_patiently};
-use quorate_plan::{Goal, advice::advise, assessment::assess};
+use quorate_plan::{
+    Goal,
+    advice::advise,
+    assessment::{Summary, assess},
+};
 
 use super::backup::recipients::Access;
 use crate::{
-    args::{FileArgument, Output, OutputArgument},
+    args::FileArgument,
     console::Console,
     exit::Exit,
     failure::Failure,
@@ -28,15 +32,35 @@ use crate::{
 Examples:
   quorate status -f demo.yaml
   quorate status --report report.tar.gz
+  quorate status -o prometheus
   quorate status -o json | jq .assessment.health")]
 pub struct Arguments {
     #[command(flatten)]
     file: FileArgument,
-    #[command(flatten)]
-    output: OutputArgument,
+    /// Output format: text for people, json for programs, prometheus for metrics.
+    #[arg(
+        short,
+        long,
+        value_enum,
+        value_name = "FORMAT",
+        default_value_t,
+        hide_possible_values = true
+    )]
+    output: Output,
     /// Also write a .tar.gz for a bug report: observations, recent logs of the components and the last journal.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum Output {
+    /// For people.
+    #[default]
+    Text,
+    /// For programs: one object with `apiVersion` and `kind`. Keys are added, never renamed.
+    Json,
+    /// The metrics of the nodes' monitor, in Prometheus' text format.
+    Prometheus,
 }
 
 /// Use the cluster as a user would, and show its health. Safe in production.
@@ -128,7 +152,12 @@ async fn show(
         support: quorate_plan::assessment::Support::of(&intent.spec, &seen),
         observation: &seen,
     };
-    match arguments.output.output {
+    match arguments.output {
+        Output::Prometheus => console.data(
+            &Summary::of(&intent, &seen, &judged)
+                .metrics(&spec.name, &seen, reach.now_s())
+                .text,
+        )?,
         Output::Json => console.data(&json::text("Status", &status))?,
         Output::Text => {
             let paint = console.paint_out();

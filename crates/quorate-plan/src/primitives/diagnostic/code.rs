@@ -253,6 +253,11 @@ The objectives in `drill` are 100ms to 4m, and `drill.healthy` up to 30m.";
     BadBackupSchedule = "Q0415", "invalid backup schedule", "\
 `backups.everyHours` divides a day, and `keep` is 1 to 200. `recipients` are public keys, as `age-keygen -y` prints them. `s3` has the form
 `s3://BUCKET/PREFIX?region=REGION&endpoint=URL`, in which only the bucket is required. It never contains credentials.";
+    BadMonitoring = "Q0416", "invalid monitoring", "\
+The URLs of a heartbeat and a webhook are secrets. Put each into a file of its own, which stays out of version control, and name that file.
+
+`metricsFrom` forwards ports of each node's address to components that listen on the loopback address. A component that listens on all addresses needs
+the same port. So use either `metricsFrom`, or the arguments `bind-address` and `listen-metrics-urls`.";
     BadArgument = "Q0420", "argument that a component cannot get", "\
 `extraArgs` has names without dashes, each with a value. Quorate refuses arguments that it sets for each node, those that would break etcd's quorum,
 the endpoint, health checks or certificates, and values with a password. The message has the reason, and the key to use instead if there is one.";

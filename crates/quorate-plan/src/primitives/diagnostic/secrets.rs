@@ -17,6 +17,9 @@ const KEYS: [&str; 7] = [
     "key-data",
 ];
 
+/// The value of such a key is a secret if it is a URL.
+const URL_KEYS: [&str; 2] = ["heartbeat", "webhook"];
+
 /// The text with `*` for each byte of such values, of private keys and of credentials in URLs, so that all positions in it stay valid.
 pub(super) fn hidden(text: &str) -> String {
     let mut out = without_values(&without_private_keys(text)).into_owned();
@@ -84,7 +87,14 @@ fn without_values(text: &str) -> Cow<'_, str> {
     let mut out = String::new();
     let mut done = 0;
     for (at, _) in text.match_indices([':', '=']) {
-        if at < done || !is_secret(&text[..at]) {
+        let has = |words: &[&str]| at >= done && key_has(&text[..at], words);
+        let is_url = || {
+            let value = text[at + 1..].trim_start_matches([' ', '"', '\'']);
+            value
+                .trim_start_matches(char::is_alphabetic)
+                .starts_with("://")
+        };
+        if !(has(&KEYS) || has(&URL_KEYS) && is_url()) {
             continue;
         }
         let value = value(text, at + 1);
@@ -99,13 +109,13 @@ fn without_values(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Whether the text ends with the key of a secret.
-fn is_secret(before: &str) -> bool {
+/// Whether the text ends with a key that contains one of the words.
+fn key_has(before: &str, words: &[&str]) -> bool {
     let key = before.trim_end_matches(['"', '\'', ' ']);
     let is_key = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let start = key.trim_end_matches(is_key).len();
     let key = key[start..].to_ascii_lowercase();
-    KEYS.iter().any(|secret| key.contains(secret))
+    words.iter().any(|word| key.contains(word))
 }
 
 /// The position of the value that begins after `from`. It extends to its closing quote, or to the end of the line.
