@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::{
     ansible, aws, backup, bench, convert, create, drill, harness::stage::Stage, health, kernel,
-    lifecycle, maintenance, membership, old, release, systems, upgrade,
+    lifecycle, maintenance, membership, monitor, old, release, systems, upgrade,
 };
 
 /// The Kubernetes version of the manual.
@@ -86,6 +86,7 @@ pub fn chains() -> impl Iterator<Item = &'static Chain> {
         membership::CHAINS,
         maintenance::CHAINS,
         health::CHAINS,
+        monitor::CHAINS,
         drill::CHAINS,
         upgrade::CHAINS,
         old::CHAINS,

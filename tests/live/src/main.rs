@@ -16,6 +16,7 @@ mod kernel;
 mod lifecycle;
 mod maintenance;
 mod membership;
+mod monitor;
 mod old;
 mod prebuilt;
 mod release;

@@ -16,7 +16,6 @@ use crate::{
         programs::shell,
         stage::{Stage, finish, said},
     },
-    servers::official_repository::base_of_hosts,
 };
 
 /// The operator's key, relative to the directory of a chain.
@@ -63,7 +62,7 @@ fn monitored(stage: &mut Stage, file: &str) -> Result<()> {
             && !metrics.contains("\nquorate_backup_stored 1\n"),
     );
     fs::write(stage.directory.join("metrics"), metrics)?;
-    unpack(stage, "prometheus")?;
+    images::unpack_package(stage, "prometheus")?;
     let script =
         r#"set -e; usr/bin/promtool check metrics <metrics; usr/bin/promtool test rules "$0""#;
     let mut promtool = Command::new("sh");
@@ -177,17 +176,11 @@ fn without_ctr(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
     Ok(())
 }
 
-/// Unpacks a package into the chain's directory. It is that of the hosts' suite, because other releases split their packages differently.
-fn unpack(stage: &Stage, name: &str) -> Result<()> {
-    let package = images::one_package(stage, &base_of_hosts()?, name)?;
-    Ok(quorate_base::debian::unpack(&[package], &stage.directory)?)
-}
-
 /// Extracts a backup into the folder `opened` with Debian's age, zstd and tar, as the reference shows. age and zstd stay in `usr/bin`.
 pub fn open_with_stock_tools(stage: &mut Stage, backup: &str) -> Result<()> {
     for program in ["age", "zstd"] {
         if !stage.directory.join("usr/bin").join(program).exists() {
-            unpack(stage, program)?;
+            images::unpack_package(stage, program)?;
         }
     }
     let script = format!(

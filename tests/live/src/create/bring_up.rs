@@ -118,7 +118,7 @@ fn ports(stage: &mut Stage, file: &str) -> Result<()> {
 /// Checks that a second `apply` reports that there is nothing to do, and changes nothing.
 pub fn nothing_to_do(stage: &mut Stage, file: &str) -> Result<()> {
     let listing = "find /etc /usr/local/bin /opt/cni /var/lib/kubelet/config.yaml /var/lib/quorate -xdev -type f \
-                   -not -path '*/fence.json' -not -path '*/backups/*' -not -path '*/backup-work/*' -printf '%p %T@ %s\\n' | sort | sha256sum";
+                   -not -path '*/fence.json' -not -name '*monitor-state*' -not -path '*/backups/*' -not -path '*/backup-work/*' -printf '%p %T@ %s\\n' | sort | sha256sum";
     let before: Vec<String> = ["cp-1", "cp-3", "w-1", "lb-1"]
         .iter()
         .map(|host| stage.on_host(file, host, listing))

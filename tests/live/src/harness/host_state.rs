@@ -38,6 +38,11 @@ pub const OF_ITS_TIME: &[Exception] = &[
     },
     Exception {
         on: &[],
+        begin: "file /var/lib/quorate/monitor-state.json",
+        why: "has the time of the monitor's last run",
+    },
+    Exception {
+        on: &[],
         begin: "file /var/lib/quorate/images.json",
         why: "has the times of imports, and containerd's numbers for layers",
     },

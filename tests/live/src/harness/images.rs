@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::stage::Stage;
+use crate::servers::official_repository::base_of_hosts;
 
 /// The command that imports an archive on a host. `--local` is faster, but Debian 12's `ctr` does not have it.
 pub const IMPORT: &str =
@@ -275,6 +276,12 @@ impl Layout {
         fs::remove_dir_all(&self.directory)?;
         Ok(out)
     }
+}
+
+/// Unpacks a package into the chain's directory. It is that of the hosts' suite, because other releases split their packages differently.
+pub fn unpack_package(stage: &Stage, name: &str) -> Result<()> {
+    let package = one_package(stage, &base_of_hosts()?, name)?;
+    Ok(quorate_base::debian::unpack(&[package], &stage.directory)?)
 }
 
 #[cfg(test)]

@@ -214,7 +214,7 @@ pub fn leader(hosts: &Bare, control_plane_nodes: &[&str]) -> Result<String> {
 
 /// Lists every file on these hosts that Quorate, kubeadm or an administrator could have changed, with its size and time.
 ///
-/// Left out are files that change without an operation on the cluster: runtime state of programs, Quorate's lock, and the binary that Quorate copies
+/// Left out are files that change without an operation on the cluster: runtime state of programs and the monitor, Quorate's lock, and the binary that Quorate copies
 /// to a host to check it.
 pub fn listings(hosts: &Bare, on: &[&str]) -> Result<BTreeSet<String>> {
     let mut all = BTreeSet::new();
@@ -225,7 +225,7 @@ pub fn listings(hosts: &Bare, on: &[&str]) -> Result<BTreeSet<String>> {
              -path /var/lib/systemd -o -path /var/lib/sudo -o -path /var/lib/private -o -path /var/lib/dbus \
              -o -path /var/lib/kubelet/pods -o -path /var/lib/kubelet/plugins -o -path /var/lib/etcd -o -path /var/lib/quorate/bin \
              -o -path /var/lib/containerd -o -path /var/lib/cni \
-             -o -name fence.json -o -name cpu_manager_state -o -name memory_manager_state -o -name ld.so.cache \\) \
+             -o -name fence.json -o -name '*monitor-state*' -o -name cpu_manager_state -o -name memory_manager_state -o -name ld.so.cache \\) \
              -prune -o \\( -type f -o -type l \\) -printf '%p %s %T@ %m %U\\n'",
         )?;
         all.extend(said.lines().map(|line| format!("{host}: {line}")));

@@ -148,8 +148,11 @@ fn by_apply(stage: &mut Stage, file: &str) -> Result<BTreeSet<String>> {
     // In the converted cluster the owner had installed Flannel, and Quorate does not manage it. Here Quorate installs it.
     let flannel = text.replace("cni: none", "cni: flannel");
     anyhow::ensure!(flannel != text, "the cluster file names no network");
-    // A converted cluster starts without scheduled backups.
-    fs::write(file, format!("{flannel}backups: false\n"))?;
+    // A converted cluster starts without scheduled backups and without the monitor.
+    fs::write(
+        file,
+        format!("{flannel}backups: false\nmonitoring: false\n"),
+    )?;
     trusted(stage, &hosts, file)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
     healthy(stage, file, Duration::from_secs(120))?;
