@@ -464,6 +464,15 @@ fn set(world: &mut World, host: &NodeName, setting: &str) {
                 certificate.not_after = now_s + days * 86_400;
             }
         }
+        // When CAs expire: `ca-days=pki/ca.crt:200,pki/etcd/ca.crt:20`.
+        "ca-days" => {
+            let cas = value.split(',').map(|one| {
+                let (file, days) = one.split_once(':').expect("FILE:DAYS");
+                let days = days.parse::<i64>().expect("a number of days");
+                (file.to_owned(), now_s + days * 86_400 + 3600)
+            });
+            machine.disk.pki.ca_not_after = cas.collect();
+        }
         // The keys of CAs that are kept elsewhere: `external-ca=pki/ca.key,pki/etcd/ca.key`.
         "external-ca" => {
             let keys = given.into_iter().flat_map(|keys| keys.split(','));

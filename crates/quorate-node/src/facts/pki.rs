@@ -83,12 +83,13 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
     }
     let placeholders: BTreeSet<Option<String>> =
         durable::read_json(&paths.state(UNSIGNED))?.unwrap_or_default();
-    let mut authorities = Vec::new();
+    let mut ca_not_after = BTreeMap::new();
     for name in PUBLIC.into_iter().filter(|name| name.ends_with(".crt")) {
-        authorities.extend(read_certificate(&paths.pki(name))?.map(|ca| ca.not_after));
+        let ca = read_certificate(&paths.pki(name))?;
+        ca_not_after.extend(ca.map(|ca| (format!("pki/{name}"), ca.not_after)));
     }
     Ok(Pki {
-        ca_not_after: authorities.into_iter().min(),
+        ca_not_after,
         unsigned: certificates
             .iter()
             .filter(|(_, one)| placeholders.contains(&one.digest))
@@ -469,6 +470,10 @@ mod tests {
         }
         let whole = look(&machine.paths).unwrap();
         assert!(whole.missing.is_empty());
+        assert_eq!(
+            Vec::from_iter(whole.ca_not_after.keys()),
+            ["pki/ca.crt", "pki/etcd/ca.crt", "pki/front-proxy-ca.crt"]
+        );
         let digest = whole.authority.unwrap();
         machine.write("/etc/kubernetes/pki/sa.pub", certificate(&[]));
         let other = look(&machine.paths).unwrap().authority.unwrap();

@@ -115,6 +115,9 @@ problems! {
     DataLost = "data-lost", may_pass, "a voter has lost its etcd data",
         command "quorate replace NODE",
         [OUTAGE];
+    CaExpired = "ca-expired", stays, "a CA has expired",
+        manual "Quorate does not renew CAs: follow \"Manual Rotation of CA Certificates\" in Kubernetes' documentation, and then take a backup",
+        [OUTAGE, &[KubeletFails, ProblemKind::CertificateExpired]];
     CertificateExpired = "certificate-expired", may_pass, "a certificate has expired",
         command "quorate certs renew",
         [OUTAGE, &[KubeletFails]];
@@ -291,6 +294,9 @@ problems! {
         [];
     DnsOnOneNode = "dns-on-one-node", stays, "all pods of cluster DNS run on one node",
         command "quorate apply",
+        [];
+    CaExpires = "ca-expires", stays, "a CA expires within 30 days",
+        manual "Quorate does not renew CAs: follow \"Manual Rotation of CA Certificates\" in Kubernetes' documentation, and then take a backup",
         [];
     CertificateExpires = "certificate-expires", may_pass, "a certificate expires within 30 days",
         command "quorate certs renew",

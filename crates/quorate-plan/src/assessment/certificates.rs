@@ -1,4 +1,6 @@
-//! The certificate that expires first, in files and as API servers serve them. etcd reads its files for every connection, so it serves no others.
+//! The CAs and the certificate that expire first, in files and as API servers serve them. etcd reads its files for every connection, so it serves no others.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +15,9 @@ const PROBLEM_DAYS: i64 = 30;
 
 /// With fewer days left, the problem is urgent.
 const URGENT_DAYS: i64 = 7;
+
+/// A CA that is valid for fewer days gets a notice, because every node and every kubeconfig has a copy of it.
+const CA_NOTICE_DAYS: i64 = 365;
 
 /// The expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,12 +61,7 @@ impl Expiry {
 
     /// When it expires, unless it has already: `in 3 days`.
     pub fn time_left(&self) -> Option<String> {
-        Some(match self.days_left {
-            ..0 => return None,
-            0 => "within a day".to_owned(),
-            1 => "in 1 day".to_owned(),
-            days => format!("in {days} days"),
-        })
+        time_left(self.days_left)
     }
 
     /// The problem, if it expires soon.
@@ -85,6 +85,69 @@ impl Expiry {
             Some(remedy) if self.served || self.external_ca => problem.by_hand(remedy),
             Some(_) => problem,
         })
+    }
+}
+
+fn time_left(days: i64) -> Option<String> {
+    Some(match days {
+        ..0 => return None,
+        0 => "within a day".to_owned(),
+        1 => "in 1 day".to_owned(),
+        days => format!("in {days} days"),
+    })
+}
+
+/// The CAs that expire first, on the same day.
+pub(super) struct CaExpiry<'a> {
+    days_left: i64,
+    files: Vec<&'a str>,
+}
+
+impl<'a> CaExpiry<'a> {
+    /// `None`: none of these nodes has reported a CA.
+    pub(super) fn first_on<'n>(
+        nodes: impl IntoIterator<Item = &'n NodeName>,
+        seen: &'a Observation,
+    ) -> Option<Self> {
+        let on = |node: &NodeName| {
+            let facts = seen.host(node).ok()?;
+            let now_s = (facts.machine.get().ok()?.clock_ms / 1000).cast_signed();
+            let cas = facts.pki.get().ok()?.ca_not_after.iter();
+            Some(cas.map(move |(file, at_s)| ((at_s - now_s).div_euclid(86_400), file.as_str())))
+        };
+        let all = BTreeSet::from_iter(nodes.into_iter().filter_map(on).flatten());
+        let days_left = all.first()?.0;
+        let first = all.into_iter().take_while(|(days, _)| *days == days_left);
+        let files = first.map(|(_, file)| file).collect();
+        Some(Self { days_left, files })
+    }
+
+    fn sentence(&self) -> String {
+        let files = self.files.join(", ");
+        match (time_left(self.days_left), self.files.len()) {
+            (None, 1) => format!("the CA in {files} has expired"),
+            (None, _) => format!("the CAs in {files} have expired"),
+            (Some(left), 1) => format!("the CA in {files} expires {left}"),
+            (Some(left), _) => format!("the CAs in {files} expire {left}"),
+        }
+    }
+
+    /// The problem of this subject, in the last month.
+    pub(super) fn problem(&self, subject: &str) -> Option<Problem> {
+        let kind = match self.days_left {
+            ..0 => ProblemKind::CaExpired,
+            0..PROBLEM_DAYS => ProblemKind::CaExpires,
+            PROBLEM_DAYS.. => return None,
+        };
+        Some(Problem::on(kind, subject, self.sentence()))
+    }
+
+    /// The notice in the last year, until it becomes a problem.
+    pub(super) fn notice(&self) -> Option<String> {
+        let next = ProblemKind::CaExpires.next();
+        (PROBLEM_DAYS..CA_NOTICE_DAYS)
+            .contains(&self.days_left)
+            .then(|| format!("{}; {}", self.sentence(), next.text()))
     }
 }
 

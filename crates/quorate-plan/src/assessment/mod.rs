@@ -143,6 +143,10 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
     judge
         .problems
         .extend(expiries.iter().filter_map(Expiry::problem));
+    let cas = certificates::CaExpiry::first_on(intent.spec.control_plane.keys(), seen);
+    judge
+        .problems
+        .extend(cas.and_then(|first| first.problem("cluster")));
     let nearest_expiry = expiries.into_iter().min();
     let Judge {
         problems,

@@ -36,6 +36,8 @@ pub enum NoticeKind {
     FlagsDiffer,
     /// A node's monitor does not run, or a call of a URL has failed.
     Monitor,
+    /// A CA expires within a year.
+    CaExpires,
     /// A command would change something.
     Pending,
     /// `apply` would be refused.
@@ -93,6 +95,12 @@ pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
                 .to_owned(),
         });
     }
+    let cas = super::certificates::CaExpiry::first_on(spec.control_plane.keys(), seen);
+    found.extend(cas.and_then(|first| first.notice()).map(|what| Notice {
+        on: "cluster".to_owned(),
+        code: NoticeKind::CaExpires,
+        what,
+    }));
     if let Some(address) = calico::at_risk(spec, seen) {
         found.push(Notice {
             on: "cluster".to_owned(),

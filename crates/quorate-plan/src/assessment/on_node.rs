@@ -178,6 +178,8 @@ impl<'a> Watch<'a> {
         judge.standbys();
         let mut found = judge.problems;
         found.extend(certificates::on(self.node, seen).and_then(|first| first.problem()));
+        let cas = certificates::CaExpiry::first_on([self.node], seen);
+        found.extend(cas.and_then(|first| first.problem(self.node.as_str())));
         found
             .retain(|one| subjects.contains(&one.on.as_str()) && !FROM_ANSWERS.contains(&one.code));
         found.sort_by_key(|one| one.code);

@@ -74,9 +74,10 @@ impl Readings {
     pub(super) fn of(node: &NodeName, seen: &Observation) -> Option<Self> {
         let facts = seen.host(node).ok()?;
         let share = facts.sharing.get().ok().and_then(|own| own.share.as_ref());
+        let pki = facts.pki.get().ok();
         Some(Self {
             certificate_expiry_s: certificates::on(node, seen).map(|first| first.not_after),
-            ca_expiry_s: facts.pki.get().ok().and_then(|pki| pki.ca_not_after),
+            ca_expiry_s: pki.and_then(|pki| pki.ca_not_after.values().copied().min()),
             etcd_free_bytes: free_for_etcd(facts),
             holds_address: share.map(|share| share.holds),
         })

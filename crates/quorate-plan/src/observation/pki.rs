@@ -18,9 +18,9 @@ pub struct Pki {
     pub missing: BTreeSet<String>,
     /// SHA-256 of the cluster CA's certificate in DER, hex, also on workers (`/etc/kubernetes/pki/ca.crt`).
     pub cluster_ca: Option<String>,
-    /// When the first of its CAs expires, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca_not_after: Option<i64>,
+    /// When each CA expires, in seconds since 1970, by path below `/etc/kubernetes`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ca_not_after: BTreeMap<String, i64>,
     /// Leaf certificates by path below `/etc/kubernetes` (also those inside kubeconfigs).
     pub certificates: BTreeMap<String, Certificate>,
     /// Components that started before the certificate in their kubeconfig was written. They read it only then.

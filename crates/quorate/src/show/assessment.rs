@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path};
 use quorate_base::escape;
 use quorate_plan::{
     Intent, Missing, NodeName, Observation, Quorum, Spec,
-    assessment::{Assessment, Health, Notice, Support, pending},
+    assessment::{Assessment, Health, Notice, ProblemKind, Support, pending},
     control_plane::timers::EtcdTimers,
     observation::EtcdView,
     primitives::version::Version,
@@ -183,7 +183,9 @@ pub fn verdict(
     }
     if let Some(expiry) = &assessment.nearest_expiry {
         let when = expiry.time_left().unwrap_or_else(|| "expired".to_owned());
-        let renew = match expiry.remedy() {
+        let mut codes = assessment.problems.iter().map(|problem| problem.code);
+        let has_valid_cas = codes.all(|code| code != ProblemKind::CaExpired);
+        let renew = match expiry.remedy().filter(|_| has_valid_cas) {
             Some(remedy) if expiry.days_left < RENEW_BEFORE_DAYS => format!("; {remedy}"),
             Some(_) | None => String::new(),
         };
