@@ -25,6 +25,6 @@ pub use apply::{Applied, ApplyError, Existing, FieldManager};
 pub use client::{Client, Connection, Content, Request, Response, Timings};
 pub use error::{KubeError, Phase, Reason};
 pub use kubeconfig::{Credentials, Kubeconfig, KubeconfigError};
-pub use quorate_tls::TlsReason;
+pub use quorate_tls::{NewKey, TlsReason};
 pub use servers::{NamedServer, replace_servers, same_authority, servers, set_tls_server_name};
 pub use watch::{Watch, WatchEvent, WatchKind};

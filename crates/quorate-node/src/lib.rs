@@ -4,7 +4,7 @@
 //! a file for each end state. `quorate-plan` decides which end states are wanted, and whether they are allowed now. This crate connects to this
 //! cluster's etcd members and API servers, to the storage of backups, to the URLs of the monitor, and in `registries` to the registries of images that no node can export.
 //!
-//! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token`, `super_user`, `backup`, `monitor` and `external_ca`
+//! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token`, `super_user`, `client_certificate`, `backup`, `monitor` and `external_ca`
 //! contain plaintext secrets.
 
 mod backup;

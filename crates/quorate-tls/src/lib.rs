@@ -1,6 +1,7 @@
 //! The TLS configurations of all clients, with ring. Start at [`client`].
 
 mod any_certificate;
+mod key;
 mod pem;
 mod reason;
 
@@ -14,7 +15,8 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use any_certificate::AnyCertificate;
-pub use pem::{Unusable, certificates, private_key, roots, usable_roots};
+pub use key::NewKey;
+pub use pem::{Unusable, certificates, private_key, roots, to_pem, usable_roots};
 pub use reason::{TlsReason, cause};
 
 /// The cryptography of all connections and certificate checks.

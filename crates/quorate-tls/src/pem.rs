@@ -1,5 +1,6 @@
-//! Reads certificates and keys. The parser's errors are dropped, because they may quote a line of a key.
+//! Reads and writes certificates and keys. The parser's errors are dropped, because they may quote a line of a key.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use rustls::RootCertStore;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
@@ -71,4 +72,11 @@ pub fn usable_roots(pem: &[u8]) -> Result<RootCertStore, Unusable> {
         )),
         _ => Ok(roots),
     }
+}
+
+/// Writes one block with this label, such as `CERTIFICATE`.
+pub fn to_pem(label: &str, der: &[u8]) -> String {
+    let lines = der.chunks(48);
+    let body: String = lines.map(|line| BASE64.encode(line) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{body}-----END {label}-----\n")
 }

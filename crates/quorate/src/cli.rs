@@ -14,7 +14,7 @@ const OVERVIEW: &[(&str, &[(&str, &str)])] = &[
         ("check", "Start pods on the nodes, and test their network, DNS and logs"),
         ("plan", "Show what `apply` would change, and why"),
         ("apply", "Create or change the cluster as described in its file"),
-        ("kubeconfig", "Write the admin kubeconfig"),
+        ("kubeconfig", "Write the admin's or a user's kubeconfig"),
         ("explain", "Explain an error code, and what to do"),
     ]),
     ("Get a cluster", &[

@@ -154,7 +154,9 @@ async fn command(
         Command::Monitor(command) => {
             Box::pin(commands::monitor::run(command, console, reach)).await
         }
-        Command::Kubeconfig(arguments) => commands::kubeconfig::run(arguments, console).await,
+        Command::Kubeconfig(arguments) => {
+            commands::kubeconfig::run(arguments, console, reach).await
+        }
         #[cfg(linux)]
         Command::Destroy(arguments) => commands::destroy::run(arguments, console).await,
         Command::Trust(arguments) => commands::trust::run(arguments, console).await,

@@ -45,9 +45,9 @@ pub(super) fn signed(
         return Err("it lacks the key usage digitalSignature".into());
     }
     valid_now("it", new, now_s)?;
-    let mut pem = super::pem("CERTIFICATE", der);
+    let mut pem = quorate_tls::to_pem("CERTIFICATE", der);
     for intermediate in intermediates(der, offered, trusted, &usages, now_s)? {
-        pem += &super::pem("CERTIFICATE", &intermediate);
+        pem += &quorate_tls::to_pem("CERTIFICATE", &intermediate);
     }
     let facts = facts::parse_certificate(Path::new("the certificate"), pem.as_bytes());
     let facts = facts.map_err(|error| shown::chain(&error))?;

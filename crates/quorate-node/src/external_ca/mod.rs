@@ -20,12 +20,13 @@ use quorate_plan::{
     },
     state::CertificatesInstalled,
 };
+use quorate_tls::to_pem;
 use rustls_pki_types::CertificateDer;
 
 use crate::{
     error::ActionError,
     facts,
-    kubernetes::{clients, x509::pem},
+    kubernetes::clients,
     system::{durable, paths::Paths, shown},
     utc,
 };
@@ -130,8 +131,8 @@ pub(crate) fn install(
 ) -> Result<Option<PathBuf>, ActionError> {
     let node = &wanted.node.name;
     let question = Question {
-        sans: [].into(),
         signed: Some(offered(&wanted.certificates)),
+        ..Question::default()
     };
     let reply = reply(paths, &question)?;
     if let Some((file, problem)) = reply.rejected.into_iter().next() {
@@ -153,7 +154,7 @@ pub(crate) fn install(
             && leaf.current.digest.as_ref() != Some(&signed.digest)
         {
             let copy = previous.join(format!("{}.crt", stem(node, file, ca)));
-            let chain = leaf.chain.iter().map(|der| pem("CERTIFICATE", der));
+            let chain = leaf.chain.iter().map(|der| to_pem("CERTIFICATE", der));
             durable::write(&copy, chain.collect::<String>().as_bytes(), 0o644)?;
             leaf.replace(&signed.pem)?;
             replaced = true;

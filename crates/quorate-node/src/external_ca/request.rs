@@ -8,7 +8,7 @@ use yasna::{DERWriter, Tag, construct_der};
 
 use super::leaf::{Leaf, Usage};
 use crate::{
-    kubernetes::x509::{Signer, oid, pem},
+    kubernetes::x509::{Signer, oid},
     system::{durable::FileError, shown},
 };
 
@@ -43,7 +43,7 @@ pub(super) fn create(leaf: &Leaf) -> Result<SigningRequest, FileError> {
         .and_then(|signer| signer.sign(&info))
         .ok_or_else(|| FileError::senseless(&leaf.path, "its key cannot sign a request"))?;
     Ok(SigningRequest {
-        pem: pem("CERTIFICATE REQUEST", &der),
+        pem: quorate_tls::to_pem("CERTIFICATE REQUEST", &der),
         subject: shown::line(&certificate.subject().to_string()),
         sans: leaf.current.sans.clone(),
         usages: usages.iter().map(|usage| usage.name().to_owned()).collect(),

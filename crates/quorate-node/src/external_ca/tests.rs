@@ -83,8 +83,8 @@ impl Host {
         let chain: Vec<String> = chain.iter().map(|one| BASE64.encode(one.der())).collect();
         let signed = files.iter().map(|file| (file.to_string(), chain.clone()));
         let question = Question {
-            sans: [].into(),
             signed: Some(signed.collect()),
+            ..Question::default()
         };
         reply(&self.machine.paths, &question).unwrap()
     }
@@ -103,7 +103,7 @@ fn a_request_asks_for_the_same_certificate_with_the_additional_names() {
     let host = host();
     let question = Question {
         sans: ["api.example.org".to_owned()].into(),
-        signed: None,
+        ..Question::default()
     };
     let requests = reply(&host.machine.paths, &question).unwrap().requests;
     assert_eq!(Vec::from_iter(requests.keys()), [ADMIN, SERVING]);

@@ -1,5 +1,6 @@
 //! Clients, tools and files of this host's Kubernetes.
 
+pub(crate) mod client_certificate;
 pub(crate) mod clients;
 pub(crate) mod kubeadm;
 pub(crate) mod manifest;

@@ -1,6 +1,5 @@
 //! Signs X.509 structures with the keys that kubeadm creates. Start at [`Signer`].
 
-use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use rustls::{SignatureScheme, sign::SigningKey};
 use yasna::{DERWriter, construct_der, models::ObjectIdentifier};
 
@@ -62,10 +61,4 @@ impl Signer {
 
 pub(crate) fn oid(out: DERWriter<'_>, parts: &[u64]) {
     out.write_oid(&ObjectIdentifier::from_slice(parts));
-}
-
-pub(crate) fn pem(label: &str, der: &[u8]) -> String {
-    let lines = der.chunks(48);
-    let body: String = lines.map(|line| BASE64.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{body}-----END {label}-----\n")
 }

@@ -14,6 +14,7 @@ use std::{
 use quorate_base::timeouts::scaled;
 use quorate_plan::{
     Claim, Fence, HostState, NodeName, Refusal, Request, Seen, Spec, admit,
+    control_plane::certificates::Reply,
     drill::{DrillCall, DrillReply, Injection},
     kubeadm::Peer,
     observation::{Fencing, HostReport, Look},
@@ -29,7 +30,7 @@ use crate::{
     error::ActionError,
     external_ca, facts,
     fence::{FenceError, Fences, SessionLock},
-    kubernetes::kubeadm::Private,
+    kubernetes::{client_certificate, kubeadm::Private},
     programs::binary,
     seal::Identity,
     session::give::give,
@@ -144,9 +145,13 @@ impl Session {
                     .map(Answer::Sealed),
                 Err(err) => Err(err),
             },
-            Call::Certificates(question) => {
-                external_ca::reply(&self.paths, &question).map(Answer::Certificates)
-            }
+            Call::Certificates(question) => match &question.client {
+                Some(request) => Ok(Answer::Certificates(Reply {
+                    client: client_certificate::sign(&self.paths, request),
+                    ..Reply::default()
+                })),
+                None => external_ca::reply(&self.paths, &question).map(Answer::Certificates),
+            },
             Call::HoldWrites { fence, leader } => match self.in_force(fence) {
                 Ok(_) => Box::pin(write_hold::stand_by(&self.paths, leader))
                     .await

@@ -69,13 +69,45 @@ pub fn stem(node: &crate::NodeName, file: &str, ca: Ca) -> String {
 }
 
 /// A question to a host about its certificates. It changes nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Question {
     /// Names that the API server's certificate needs in addition to those that it has.
     pub sans: BTreeSet<String>,
     /// Signed certificates to check, by file: the certificate and any of its CAs, each as DER in base64. `None`: the host creates requests instead.
     pub signed: Option<BTreeMap<String, Vec<String>>>,
+    /// A client's certificate to sign, instead of the above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client: Option<ClientRequest>,
+}
+
+/// The group that has all rights without an RBAC rule.
+pub const SUPER_GROUP: &str = "system:masters";
+
+/// What a client of the API server wants the cluster's CA to certify.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientRequest {
+    /// The user, which is the certificate's common name.
+    pub user: String,
+    /// The groups, which are its organizations.
+    pub groups: Vec<String>,
+    /// How long it is valid.
+    pub valid_s: u64,
+    /// An uncompressed point on the curve P-256.
+    pub public_key: Vec<u8>,
+}
+
+/// The certificate for a [`ClientRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientCertificate {
+    /// The certificate.
+    pub pem: String,
+    /// The certificates that the cluster trusts.
+    pub ca_pem: String,
+    /// Time of expiry, in seconds since 1970. It is not after that of the CA.
+    pub not_after_s: u64,
 }
 
 /// The response to a [`Question`], by file below `/etc/kubernetes`.
@@ -90,6 +122,9 @@ pub struct Reply {
     pub expire_earlier: BTreeSet<String>,
     /// The others, and missing ones, with the reason.
     pub rejected: BTreeMap<String, String>,
+    /// The client's certificate. `None`: none was asked for, or the host cannot sign.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client: Option<ClientCertificate>,
 }
 
 /// A certificate signing request, and what it asks for.

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use quorate_plan::{
     NodeName,
-    control_plane::certificates::{Question, RENEWABLE, Reply, SignedCertificate, SigningRequest},
+    control_plane::certificates::{
+        ClientCertificate, KUBERNETES, Question, RENEWABLE, Reply, SignedCertificate,
+        SigningRequest,
+    },
     observation::Certificate,
     state,
 };
@@ -81,6 +84,15 @@ impl World {
             return Err(ActError::Gone);
         }
         let (pki, mut reply) = (&machine.disk.pki, Reply::default());
+        if let Some(request) = &question.client {
+            let can_sign = pki.cluster_ca.is_some() && !pki.missing.contains(KUBERNETES.key);
+            reply.client = can_sign.then(|| ClientCertificate {
+                pem: format!("{node}/{}", request.user),
+                ca_pem: KUBERNETES.name.to_owned(),
+                not_after_s: self.now_ms / 1000 + request.valid_s,
+            });
+            return Ok(reply);
+        }
         // The same certificate has the same expiry if it is checked again on that day.
         let today_s = (self.now_ms / 1000) as i64 / DAY_SECONDS * DAY_SECONDS;
         for (file, ca) in RENEWABLE {

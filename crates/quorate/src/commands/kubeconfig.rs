@@ -1,8 +1,9 @@
-//! `quorate kubeconfig`: gets the administrator's kubeconfig from a control-plane node. The kubeconfig is a secret, so it is only written to a file
-//! that only its owner can read, or to stdout on request.
+//! `quorate kubeconfig`: gets the administrator's kubeconfig from a control-plane node, or issues one for a user. It is a secret, so it is only written
+//! to a file that only its owner can read, or to stdout on request.
 
 mod rewrite;
 pub(super) mod server;
+mod user;
 
 use std::{
     path::{Path, PathBuf},
@@ -12,14 +13,19 @@ use std::{
 
 use clap::{Args, Subcommand};
 use quorate_base::{escape, file};
-use quorate_kube::Kubeconfig;
+use quorate_kube::{Client, Kubeconfig, Request};
 use quorate_providers::{Control, SshAccess, SshFailure};
 use zeroize::Zeroizing;
 
 use self::server::{AddressArgument, SESSION_MAX, Server};
 use crate::{
-    args::FileArgument, cluster::ClusterFile, console::Console, exit::Exit, failure::Failure,
-    reach, state::Directories,
+    args::FileArgument,
+    cluster::ClusterFile,
+    console::Console,
+    exit::Exit,
+    failure::Failure,
+    reach::{self, Reach},
+    show,
 };
 
 /// Path of the administrator's kubeconfig, as created by kubeadm.
@@ -31,7 +37,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Maximum size of a kubeconfig in bytes. Those of kubeadm have less than 10 KiB.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Write the admin kubeconfig to a file that only you can read.
+/// Write the admin kubeconfig, or a short-lived one for a user, to a file that only you can read.
 ///
 /// It points to the endpoint. If this machine reaches that under another name (`endpoint.operatorHost`), or at the load balancer's address as
 /// with local hosts, it points there and sets `tls-server-name`. Quorate warns if the endpoint does not respond to this machine.
@@ -40,6 +46,7 @@ const BYTES_MAX: usize = 1 << 20;
 Examples:
   quorate kubeconfig -f demo.yaml           writes demo.kubeconfig
   kubectl --kubeconfig demo.kubeconfig get nodes
+  quorate kubeconfig --user alice --group ops --valid-for 7d
   quorate kubeconfig --out - | kubectl --kubeconfig /dev/stdin get nodes
   quorate kubeconfig rewrite ~/.kube/config -f demo.yaml   point an existing one to the endpoint")]
 #[command(args_conflicts_with_subcommands = true)]
@@ -48,12 +55,14 @@ pub struct Arguments {
     command: Option<Command>,
     #[command(flatten)]
     file: FileArgument,
-    /// The file to write; `-` is stdout. Default: NAME.kubeconfig.
+    /// The file to write; `-` is stdout. Default: CLUSTER.kubeconfig, or CLUSTER-USER.kubeconfig.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Overwrite an existing file.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    user: user::UserArguments,
     #[command(flatten)]
     address: AddressArgument,
 }
@@ -73,38 +82,92 @@ enum Command {
 ///
 /// # Errors
 /// If no control-plane node provides the kubeconfig, or it cannot be written.
-pub async fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
+pub async fn run(
+    arguments: &Arguments,
+    console: &mut Console,
+    reach: &impl Reach,
+) -> Result<(), Failure> {
     if let Some(Command::Rewrite(arguments)) = &arguments.command {
         return rewrite::run(arguments, console).await;
     }
-    let cluster = ClusterFile::read(&arguments.file.file, Directories::of_process()?, console)?;
+    let cluster = reach.cluster_file(&arguments.file.file, console)?;
     let given = arguments.address.endpoint_address.as_ref();
     let server = match given {
         Some(address) => Server::given(&cluster.spec, address),
         None => Server::for_this_machine(&cluster.spec),
     };
-    let text = fetch(&cluster, &server).await?;
+    let (name, user) = (&cluster.spec.name, arguments.user.user.as_deref());
+    let (text, stem, description, next) = match user {
+        None => {
+            let text = fetch(&cluster, &server).await?;
+            (text, name.to_string(), String::new(), "get nodes")
+        }
+        Some(user) => {
+            let issued = user::issue((user, &arguments.user), &cluster, &server, console, reach);
+            let user::Issued { text, description } = Box::pin(issued).await?;
+            let stem = format!("{name}-{}", user::file_stem(user));
+            (text, stem, format!(" {description}"), "auth can-i --list")
+        }
+    };
     // A given address may be meant for another machine.
     if given.is_none()
         && let Ok(config) = Kubeconfig::parse(&text, Path::new("."))
-        && let Err(error) = server::responds(&config, SESSION_MAX).await
     {
-        server::warn_unreachable(&cluster, &escape::chain(&error), console);
+        match server::responds(&config, SESSION_MAX).await {
+            Ok(()) => warn_if_useless(&config, user.is_none(), &cluster, console).await,
+            Err(error) => server::warn_unreachable(&cluster, &escape::chain(&error), console),
+        }
     }
     let out = match &arguments.out {
         Some(out) if out.as_os_str() == "-" => return console.data(&text),
         Some(out) => out.clone(),
-        None => format!("{}.kubeconfig", cluster.spec.name).into(),
+        None => format!("{stem}.kubeconfig").into(),
     };
     write(&out, &text, arguments.force)?;
     if let Some(warning) = crate::sudo::give_to_caller(&out) {
         console.warn(warning);
     }
-    let shown = out.display();
     console.say(format!(
-        "Wrote `{shown}`. Next: `kubectl --kubeconfig {shown} get nodes`"
+        "Wrote `{}`{description}. Next: `kubectl --kubeconfig {} {next}`",
+        out.display(),
+        show::path_word(&out)
     ));
     Ok(())
+}
+
+/// Warns if the API server rejects the credentials, or those of the administrator have lost their rights.
+async fn warn_if_useless(
+    config: &Kubeconfig,
+    is_admin: bool,
+    cluster: &ClusterFile,
+    console: &mut Console,
+) {
+    let Ok(client) = Client::new(config, None) else {
+        return;
+    };
+    // Every user may read `/api`, so audit logs get no denial.
+    let path = if is_admin {
+        "/api/v1/nodes?limit=1"
+    } else {
+        "/api"
+    };
+    let response = client.raw(Request::get(path), SESSION_MAX).await;
+    match response.map(|response| response.status.as_u16()) {
+        Ok(401) => console.warn(format!(
+            "the API server rejects this certificate; {}",
+            status_hint(cluster)
+        )),
+        Ok(403) if is_admin => console
+            .warn("admin.conf has no rights in this cluster; see `quorate explain admin-revoked`"),
+        Ok(_) | Err(_) => {}
+    }
+}
+
+fn status_hint(cluster: &ClusterFile) -> String {
+    format!(
+        "`quorate status -f {}` shows the cluster's health",
+        show::path_word(&cluster.path)
+    )
 }
 
 /// Gets the administrator's kubeconfig, ready to use with this server.
@@ -138,10 +201,7 @@ async fn fetch(cluster: &ClusterFile, server: &Server) -> Result<Zeroizing<Strin
     failure.causes = causes;
     let nodes = cluster.spec.control_plane.keys();
     failure.hints.extend(reach::refresh_hint(cluster, nodes));
-    Err(failure.hint(format!(
-        "`quorate status -f {}` shows the cluster's health",
-        crate::show::path_word(&cluster.path)
-    )))
+    Err(failure.hint(status_hint(cluster)))
 }
 
 /// Reads the kubeconfig on one host.

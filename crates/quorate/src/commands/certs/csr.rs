@@ -77,7 +77,7 @@ pub(super) async fn run(
     }
     let question = Question {
         sans: cluster.spec.settings.sans.clone(),
-        signed: None,
+        ..Question::default()
     };
     let questions = nodes.into_iter().map(|node| (node, question.clone()));
     let replies = super::ask(&cluster, questions.collect(), console, reach).await?;

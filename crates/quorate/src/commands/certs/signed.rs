@@ -62,6 +62,7 @@ pub(super) async fn checked(
         let question = Question {
             sans: cluster.spec.settings.sans.clone(),
             signed: Some(signed),
+            client: None,
         };
         questions.push((node, question));
     }
