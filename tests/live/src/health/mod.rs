@@ -2,6 +2,7 @@
 
 mod checks;
 mod cluster;
+mod credentials;
 mod damage;
 mod failures;
 mod losses;
@@ -82,6 +83,16 @@ pub const CHAINS: &[Chain] = &[
                 name: "owner-revokes",
                 about: "admin.conf stays revoked through repairs, a backup and the replacement of the first node",
                 run: |stage| stage.shared(Cluster::create, owner::revokes),
+            },
+            Scenario {
+                name: "user-kubeconfig",
+                about: "a user's certificate has its name and groups, and expires; a group's rights and admin.conf are revoked",
+                run: |stage| stage.shared(Cluster::create, credentials::users),
+            },
+            Scenario {
+                name: "ca-expiry",
+                about: "a CA in its last year is a notice, and a problem in its last month",
+                run: |stage| stage.shared(Cluster::create, credentials::ca_expiry),
             },
             Scenario {
                 name: "firewall-reload",
