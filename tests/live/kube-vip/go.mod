@@ -1,3 +1,3 @@
 module quorate.local/tests/kube-vip
 
-go 1.26.0
+go 1.27.0
