@@ -1,6 +1,6 @@
 """Runs moto's server and restores the parts of requests that it drops. The modules are written for AWS. Where moto drops what AWS keeps, a second
 plan would show changes that do not exist. The replacements only do what AWS does. A comment with `Lost:` states what moto drops. Seen with moto
-5.2.1.
+5.2.7.
 
 rig.py runs this script with the Python interpreter that has moto: moto_mended.py -H ADDRESS -p PORT
 """

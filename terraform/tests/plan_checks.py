@@ -138,7 +138,8 @@ def adopted_machine(run: Run) -> None:
     cluster = run.contract(folder)
     run.balancer(cluster)
     logins = [(node["ssh_user"], node["ssh_address"]) for node in cluster["masters"]]
-    expected = [(user, run.instance(node["instance_id"]).findtext("ipAddress")) for user, node in zip(("admin", "admin", "ubuntu"), cluster["masters"])]
+    users = zip(("admin", "admin", "ubuntu"), cluster["masters"], strict=True)
+    expected = [(user, run.instance(node["instance_id"]).findtext("ipAddress")) for user, node in users]
     run.that(logins == expected and logins[2][1] == old["public_ip"], "each machine has its own SSH user and public address", logins)
     now = folder.resources()[address]
     volume = now["root_block_device"][0]

@@ -128,7 +128,7 @@ def moto_interpreter():
         with contextlib.suppress(OSError):
             if subprocess.run([candidate, "-c", "import moto.server"], stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL).returncode == 0:
                 return candidate
-    raise Missing(f"no Python with moto's server (looked at {', '.join(candidates)}); `pip install 'moto[ec2,elbv2,iam,route53,server]==5.2.1'` brings it")
+    raise Missing(f"no Python with moto's server (looked at {', '.join(candidates)}); `pip install 'moto[ec2,elbv2,iam,route53,server]==5.2.7'` brings it")
 
 
 class Tools:

@@ -79,7 +79,7 @@ def with_provider(static, terraform, plugins, root):
 def checkov(static):
     found = shutil.which(os.environ.get("QUORATE_CHECKOV_BIN", "checkov"))
     if not found:
-        static.skip("checkov: not on the PATH; `pip install checkov==3.3.30` brings it")
+        static.skip("checkov: not on the PATH; `pip install checkov==3.4.20` brings it")
         return
     command = [found, "--directory", str(TERRAFORM / "examples"), "--framework", "terraform", "--compact", "--skip-download", "--skip-path", USERS_FILES, "--output", "json"]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)

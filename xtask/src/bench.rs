@@ -11,6 +11,7 @@ use crate::{
     bench_lb, build, interrupt,
     machine::{self, Demand},
     progress::Progress,
+    pypi::{Python, Tool},
     scale, sudo,
 };
 
@@ -62,7 +63,11 @@ enum Name {
 const PATCH_RELEASE: &str = "1.35.12";
 
 /// The Python packages of Ansible and Mitogen.
-const ANSIBLE: &str = "ansible-core==2.19.14 mitogen==0.3.54";
+const ANSIBLE: Tool = Tool {
+    folder: "ansible-bench",
+    packages: "ansible-core==2.22.1 mitogen==0.3.54",
+    python: Python::Current,
+};
 
 /// Runs a benchmark on separate local hosts, and deletes them afterwards.
 ///
@@ -135,18 +140,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
 /// Installs Ansible and Mitogen. Returns their paths as environment variables.
 fn plays(progress: &mut Progress) -> Result<Vec<(&'static str, PathBuf)>> {
-    let place = build::target_directory().join("ansible-bench");
-    let shown_by = place.join("bin/ansible-playbook");
-    let title = "Install ansible-core and Mitogen";
-    if shown_by.is_file() {
-        progress.skip(title, "there");
-    } else {
-        let script = format!(
-            "python3 -m venv '{0}' && '{0}/bin/pip' install --quiet {ANSIBLE}",
-            place.display()
-        );
-        progress.build(title, Command::new("sh").args(["-c", &script]))?;
-    }
+    ANSIBLE.install(progress)?;
+    let place = ANSIBLE.place();
     let asked = Command::new(place.join("bin/python"))
         .args([
             "-c",

@@ -111,6 +111,7 @@ pub fn quorate_for(progress: &mut Progress, machine: &str, pins: Option<&str>) -
             "--config=target.{triple}.linker=\"{machine}-linux-gnu-gcc\""
         ));
         build.env("RUSTC", compiler_for(progress, &triple)?);
+        build.arg("--ignore-rust-version");
     }
     build.envs(pins.map(|pins| (PINS, pins)));
     progress.build(&format!("Build quorate for {machine}"), &mut build)?;

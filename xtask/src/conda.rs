@@ -10,8 +10,9 @@ use crate::{build, machine, progress::Progress};
 /// The supported versions of Kubernetes that conda-forge has.
 pub const KUBERNETES: [&str; 2] = ["1.34.0", "1.34.3"];
 
-/// The version of Rust for which conda-forge has the standard libraries of Linux and macOS on arm64.
-pub const RUST: &str = "1.94.0";
+/// The version of Rust for which conda-forge has the standard libraries of Linux and macOS on arm64. It is older than `rust-version`, so builds with
+/// it need `--ignore-rust-version`.
+pub const RUST: &str = "1.96.0";
 
 /// Earlier versions, for which `bundle/` has no sources.
 pub const OLD_KUBERNETES: [&str; 5] = ["1.29.4", "1.30.3", "1.31.4", "1.32.3", "1.33.4"];

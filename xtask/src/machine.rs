@@ -93,7 +93,7 @@ fn check_system(has_program: impl Fn(&str) -> bool) -> Result<()> {
 
 /// Go 1.21 added the setting `GOTOOLCHAIN`, with which it downloads the version that a bundle pins.
 fn check_go(is_on_path: bool, selects_toolchains: bool) -> Result<()> {
-    let remedy = "install Go 1.21 or later from https://go.dev/dl";
+    let remedy = "install Go 1.27 or later from https://go.dev/dl";
     ensure!(
         is_on_path,
         "`go` is not on the PATH, and Kubernetes' components are built with it; {remedy}"

@@ -8,7 +8,11 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{build, progress::Progress, pypi::Tool};
+use crate::{
+    build,
+    progress::Progress,
+    pypi::{Python, Tool},
+};
 
 /// The folder of the programs for hosts, from the prefix that has `bin/quorate`.
 pub const FOLDER: &str = "libexec/quorate";
@@ -16,7 +20,8 @@ pub const FOLDER: &str = "libexec/quorate";
 /// A C compiler and a linker for macOS.
 const ZIG: Tool = Tool {
     folder: "zig",
-    packages: "cargo-zigbuild==0.24.1 ziglang==0.15.2",
+    packages: "cargo-zigbuild==0.25.1 ziglang==0.17.1",
+    python: Python::Current,
 };
 
 /// What the linker has to know of the only framework in use, which has the name of the time zone. Zig has no SDK.
@@ -151,6 +156,7 @@ pub fn for_macos(progress: &mut Progress) -> Result<()> {
         .args([
             "rustc",
             "--locked",
+            "--ignore-rust-version",
             "--package",
             "quorate",
             "--bin",

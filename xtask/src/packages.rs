@@ -104,7 +104,7 @@ impl Sign {
         match self {
             Self::File(file) if file.starts_with('/') => Path::new(file).exists(),
             Self::File(program) => machine::on_path(program),
-            Self::PythonModule(module) => Command::new("python3")
+            Self::PythonModule(module) => Command::new(crate::pypi::Python::System.program())
                 .args(["-c", &format!("import {module}")])
                 .output()
                 .is_ok_and(|output| output.status.success()),

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use crate::{
     build, conda, machine, packages,
     progress::{self, Progress},
-    pypi::Tool,
+    pypi::{Python, Tool},
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -27,7 +27,8 @@ const TOOLS: [(Tool, &str, &str); 2] = [
     (
         Tool {
             folder: "moto",
-            packages: "moto[ec2,elbv2,iam,route53,server]==5.2.1",
+            packages: "moto[ec2,elbv2,iam,route53,server]==5.2.7",
+            python: Python::Current,
         },
         "QUORATE_MOTO_PYTHON",
         "bin/python3",
@@ -35,7 +36,8 @@ const TOOLS: [(Tool, &str, &str); 2] = [
     (
         Tool {
             folder: "checkov",
-            packages: "checkov==3.3.30",
+            packages: "checkov==3.4.20",
+            python: Python::Current,
         },
         "QUORATE_CHECKOV_BIN",
         "bin/checkov",

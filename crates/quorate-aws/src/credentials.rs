@@ -205,9 +205,15 @@ impl Search {
             .profile_files(settings.files.clone())
             .profile_name(settings.encoded_profile())
             .build();
+        // AWS's code reports a missing source profile, or an SSO session without a role, like a profile without credentials.
+        let names_identity = settings.sources().any(|profile| {
+            ["role_arn", "sso_session"]
+                .iter()
+                .any(|key| profile.get(key).is_some())
+        });
         match ask(&place, provider).await {
             Ok(found) => return Ok(found),
-            Err(ProviderError::CredentialsNotLoaded(_)) => {
+            Err(ProviderError::CredentialsNotLoaded(_)) if !names_identity => {
                 let place = format!("{place} in {}", settings.paths);
                 saw(&place, "no credentials".to_owned());
             }

@@ -43,27 +43,8 @@ pub enum AwsError {
         source: HttpError,
     },
     /// The service returned an error.
-    #[error("{call} at {peer} answered {status} {code}: {message} ({request}){hint}",
-        request = request_id.as_deref().map_or_else(|| "no request id".to_owned(), |id| format!("request {id}")),
-        hint = hint(call, code, identity, skew.as_deref()))]
-    Refused {
-        /// The name of the call.
-        call: String,
-        /// The server's URL.
-        peer: String,
-        /// The HTTP status.
-        status: u16,
-        /// The error code of the service, such as `TargetGroupNotFound`. `HTTP <status>` if the response did not come from the service.
-        code: String,
-        /// The error message of the service, shortened, with control characters escaped.
-        message: String,
-        /// AWS's request ID, which AWS Support asks for.
-        request_id: Option<String>,
-        /// The identity of the caller: the source of the credentials, and the last characters of the key ID.
-        identity: String,
-        /// The difference between this machine's clock and that of the service, if it is too large for signatures.
-        skew: Option<String>,
-    },
+    #[error(transparent)]
+    Refused(Box<ServiceError>),
     /// The service returned success, but not the expected response.
     #[error("{peer} sent an unexpected response to {call}: {why} ({request})\nhint: if {peer} is not AWS, look at AWS_ENDPOINT_URL; if it is, this is a bug in Quorate",
         request = request_id.as_deref().map_or_else(|| "no request id".to_owned(), |id| format!("request {id}")))]
@@ -102,11 +83,35 @@ pub enum AwsError {
     },
 }
 
+/// An error response.
+#[derive(Debug, thiserror::Error)]
+#[error("{call} at {peer} answered {status} {code}: {message} ({request}){hint}",
+    request = request_id.as_deref().map_or_else(|| "no request id".to_owned(), |id| format!("request {id}")),
+    hint = hint(call, code, identity, skew.as_deref()))]
+pub struct ServiceError {
+    /// The name of the call.
+    call: String,
+    /// The server's URL.
+    peer: String,
+    /// The HTTP status.
+    pub(crate) status: u16,
+    /// The error code of the service, such as `TargetGroupNotFound`. `HTTP <status>` if the response did not come from the service.
+    pub(crate) code: String,
+    /// The error message of the service, shortened, with control characters escaped.
+    message: String,
+    /// AWS's request ID, which AWS Support asks for.
+    request_id: Option<String>,
+    /// The identity of the caller: the source of the credentials, and the last characters of the key ID.
+    identity: String,
+    /// The difference between this machine's clock and that of the service, if it is too large for signatures.
+    pub(crate) skew: Option<String>,
+}
+
 impl AwsError {
     /// The service's error code, such as `TargetGroupNotFound`, if the service returned one.
     pub fn code(&self) -> Option<&str> {
         match self {
-            AwsError::Refused { code, .. } => Some(code),
+            AwsError::Refused(error) => Some(&error.code),
             AwsError::GaveUp { last, .. } => last.code(),
             AwsError::Credentials(_)
             | AwsError::Profile(_)
@@ -120,9 +125,8 @@ impl AwsError {
     /// AWS's ID of the failed request, if there was a response.
     pub fn request_id(&self) -> Option<&str> {
         match self {
-            AwsError::Refused { request_id, .. } | AwsError::Unfit { request_id, .. } => {
-                request_id.as_deref()
-            }
+            AwsError::Refused(error) => error.request_id.as_deref(),
+            AwsError::Unfit { request_id, .. } => request_id.as_deref(),
             AwsError::GaveUp { last, .. } => last.request_id(),
             AwsError::Credentials(_)
             | AwsError::Profile(_)
@@ -149,7 +153,7 @@ impl AwsError {
             None if code.is_some() => "no message".to_owned(),
             None => String::from_utf8_lossy(answer.body()).into_owned(),
         };
-        AwsError::Refused {
+        AwsError::Refused(Box::new(ServiceError {
             call,
             peer,
             status,
@@ -161,7 +165,7 @@ impl AwsError {
             request_id: request_id(answer, xml.as_ref()),
             identity,
             skew: skew(answer, now),
-        }
+        }))
     }
 
     pub(crate) fn unfit(

@@ -29,7 +29,7 @@ pub use elb::{
     ZoneAddress,
 };
 pub use endpoint::{Arn, Region, RegionError, Service};
-pub use error::AwsError;
+pub use error::{AwsError, ServiceError};
 pub use quorate_http::{Dial, HttpError, Phase, Stream};
 pub use retry::Retries;
 pub use s3::{BucketPlace, open_bucket};

@@ -90,14 +90,12 @@ const TRANSIENT: [&str; 6] = [
 
 pub(crate) fn recovery(error: &AwsError) -> Recovery {
     match error {
-        AwsError::Refused {
-            status, code, skew, ..
-        } => match code.as_str() {
+        AwsError::Refused(error) => match error.code.as_str() {
             "ExpiredToken" | "ExpiredTokenException" => Recovery::Renew,
             // Some services return this code for an expired session, others for a wrong clock.
-            "RequestExpired" if skew.is_none() => Recovery::Renew,
+            "RequestExpired" if error.skew.is_none() => Recovery::Renew,
             code if THROTTLED.contains(&code) || TRANSIENT.contains(&code) => Recovery::Again,
-            _ if matches!(status, 429 | 500 | 502 | 503 | 504) => Recovery::Again,
+            _ if matches!(error.status, 429 | 500 | 502 | 503 | 504) => Recovery::Again,
             _ => Recovery::None,
         },
         AwsError::Http { source, .. } => match source {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 
 /// A reader or writer that counts and hashes its bytes.
 #[derive(Debug)]

@@ -1,5 +1,10 @@
 //! Encrypts and decrypts backups with age. Hosts only get recipients; identities stay on the operator's machine.
 
+#![expect(
+    deprecated,
+    reason = "existing backups and distributions' `age` need keys that are not post-quantum"
+)]
+
 use std::{
     io::{ErrorKind, Read, Write},
     path::{Path, PathBuf},
@@ -153,7 +158,8 @@ impl Identities {
         let found: Vec<_> = text
             .lines()
             .filter_map(|line| {
-                let key: x25519::Identity = line.trim().parse().ok()?;
+                let line = Zeroizing::new(line.trim().to_ascii_uppercase());
+                let key: x25519::Identity = line.parse().ok()?;
                 let recipient = key.to_public().to_string();
                 Some((
                     Box::new(key) as Box<dyn age::Identity + Send + Sync>,
@@ -202,7 +208,11 @@ pub fn recipient(text: &str) -> Result<String, KeyError> {
 }
 
 fn parse_recipient(text: &str) -> Result<(Box<dyn age::Recipient>, String), KeyError> {
-    if let Ok(key) = text.trim().parse::<x25519::Recipient>() {
+    if let Ok(key) = text
+        .trim()
+        .to_ascii_lowercase()
+        .parse::<x25519::Recipient>()
+    {
         return Ok((Box::new(key.clone()), key.to_string()));
     }
     if let Some(Ok(key)) =

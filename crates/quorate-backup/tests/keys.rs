@@ -84,3 +84,11 @@ fn an_identity_with_a_passphrase_opens_backups() {
         &recipient,
     );
 }
+
+#[test]
+fn keys_are_read_in_either_letter_case() {
+    let (text, public) = Identities::generate();
+    let lower = Identities::parse(Path::new("key"), &text.to_lowercase()).unwrap();
+    assert_eq!(keys::recipient(&public.to_uppercase()).unwrap(), public);
+    assert_eq!(lower.recipients(), [public]);
+}

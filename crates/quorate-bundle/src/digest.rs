@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::str::FromStr;
 
-use quorate_base::sha256::{self, Digest as _};
+use quorate_base::sha256;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

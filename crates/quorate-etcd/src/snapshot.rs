@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_base::sha256::{Digest, Sha256};
+use quorate_base::sha256::Sha256;
 use tokio::time::Instant;
 
 use crate::wire;

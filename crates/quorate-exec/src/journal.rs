@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_base::{file, utc};
 use quorate_plan::{
     Ensure, Event, HostState,

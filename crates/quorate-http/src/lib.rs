@@ -79,7 +79,7 @@ impl Dial {
     ) -> Dial {
         Dial {
             open: Arc::new(open),
-            proxies: Matcher::builder().build().into(),
+            proxies: Matcher::builder().build_lossy().into(),
         }
     }
 
@@ -88,7 +88,7 @@ impl Dial {
     pub fn with_proxy(self, url: &str, exceptions: &str) -> Dial {
         let proxies = Matcher::builder().https(url).no(exceptions);
         Dial {
-            proxies: proxies.build().into(),
+            proxies: proxies.build_lossy().into(),
             ..self
         }
     }

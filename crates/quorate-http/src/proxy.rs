@@ -102,7 +102,7 @@ mod tests {
         dial.proxies = Matcher::builder()
             .all("http://me:secret@proxy.test:3128")
             .no(".inside.test")
-            .build()
+            .build_lossy()
             .into();
         let mut text = String::new();
         dial.reach(&url.parse().unwrap())

@@ -205,7 +205,7 @@ impl BridgeName {
     /// The MAC address of the bridge, locally administered and constant. Without it, a bridge uses the lowest MAC
     /// address of its ports, and cached ARP entries of the gateway become invalid when ports are added or removed.
     pub(crate) fn ethernet(&self) -> String {
-        use quorate_base::sha256::{Digest, Sha256};
+        use quorate_base::sha256::Sha256;
         let hash = Sha256::digest(self.0.as_bytes());
         format!(
             "02:71:{:02x}:{:02x}:{:02x}:{:02x}",

@@ -2,6 +2,8 @@
 //! relays (see `ticket`). The identity never leaves the receiver's memory. The types with plaintext have neither `Debug` nor `Serialize`, and wipe
 //! their memory. Start at [`Identity`].
 
+#![expect(deprecated, reason = "stored tickets have X25519 identities")]
+
 use std::io::Read as _;
 
 use age::{armor::ArmoredReader, x25519};

@@ -20,6 +20,10 @@ pub use pem::{Unusable, certificates, private_key, roots, to_pem, usable_roots};
 pub use reason::{TlsReason, cause};
 
 /// The cryptography of all connections and certificate checks.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but the alternative is a second cryptographic library"
+)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

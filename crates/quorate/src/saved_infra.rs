@@ -8,7 +8,7 @@ use std::{
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_infra::terraform_cli::ToolVersion;
 use quorate_plan::{ClusterName, MemberId, Observation, Quorum};
 use serde::{Deserialize, Serialize};

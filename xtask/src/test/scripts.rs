@@ -5,11 +5,16 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use super::Test;
-use crate::{build, machine, pypi::Tool, tidy};
+use crate::{
+    build, machine,
+    pypi::{Python, Tool},
+    tidy,
+};
 
 const PYTHON_LINTERS: Tool = Tool {
     folder: "python-linters",
     packages: "ruff==0.17.8 mypy==2.5.0",
+    python: Python::Current,
 };
 
 const PYTHON_LINTS: &str = "Lints of Python";

@@ -252,6 +252,7 @@ async fn a_place_that_does_not_work_is_no_reason_to_be_somebody_else() {
          [profile round]\nrole_arn = arn:aws:iam::123456789012:role/x\nsource_profile = circle\n\
          [profile login]\nlogin_session = arn:aws:iam::123456789012:user/x\n\
          [profile sso]\nsso_start_url = https://corp.example/start\nsso_region = eu-west-1\nsso_account_id = 123456789012\nsso_role_name = Admin\n\
+         [profile session]\nsso_session = corp\n[sso-session corp]\nsso_start_url = https://corp.example/start\nsso_region = eu-west-1\n\
          [profile token]\nweb_identity_token_file = /var/run/token\n\
          [profile code]\nrole_arn = arn:aws:iam::123456789012:role/x\nsource_profile = half\nmfa_serial = arn:aws:iam::123456789012:mfa/x\n",
         "[half]\naws_access_key_id = AKID\n",
@@ -263,6 +264,7 @@ async fn a_place_that_does_not_work_is_no_reason_to_be_somebody_else() {
         ("token", "`role_arn`"),
         ("login", "hint: `aws login --profile login`"),
         ("sso", "hint: `aws sso login --profile sso`"),
+        ("session", "`sso_role_name`"),
         ("code", "profile `code` has `mfa_serial`"),
         ("half", "secret"),
         (

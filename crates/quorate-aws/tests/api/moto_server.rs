@@ -37,7 +37,7 @@ fn interpreter() -> Result<PathBuf, String> {
         .map(|path| path.display().to_string())
         .collect();
     Err(format!(
-        "the AWS client against moto: no Python with moto's server and boto3 (looked at {}); `pip install 'moto[ec2,elbv2,server]==5.2.1'` brings them",
+        "the AWS client against moto: no Python with moto's server and boto3 (looked at {}); `pip install 'moto[ec2,elbv2,server]==5.2.7'` brings them",
         looked.join(", ")
     ))
 }

@@ -121,7 +121,7 @@ impl Server {
     ) -> Server {
         let authority = Authority::new("kubernetes");
         let (cert, key) = authority.issue(manner.names, manner.years);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = quorate_tls::provider();
         let mut roots = rustls::RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM"))

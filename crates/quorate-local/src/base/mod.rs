@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::debian::Mirror;
 use quorate_base::lock::FileLock;
-use quorate_base::sha256::{Digest, Sha256};
+use quorate_base::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{During, Error, Result};

@@ -95,7 +95,7 @@ mod tests {
         format_1::{BackupError, read_backup},
         keys::{self, Identities, KeyError},
     };
-    use quorate_base::sha256::{Digest as _, Sha256};
+    use quorate_base::sha256::Sha256;
     use quorate_plan::protocol::wire::BACKUP_PART_BYTES_MAX;
 
     use super::*;
@@ -148,7 +148,7 @@ mod tests {
             if length == 0 {
                 let (bytes, digest) = rest.split_at_checked(8)?;
                 assert_eq!(bytes, (sealed.len() as u64).to_be_bytes());
-                assert_eq!(digest, Sha256::digest(&sealed).as_slice());
+                assert_eq!(digest, &*Sha256::digest(&sealed));
                 return Some(sealed);
             }
             let (part, rest) = rest.split_at_checked(length as usize)?;

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::protocol::wire::BACKUP_PART_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 

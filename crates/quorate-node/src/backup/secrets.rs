@@ -3,11 +3,13 @@
 
 use aes_gcm::{
     AesGcm,
-    aead::{Aead, KeyInit, Payload, consts::U12, generic_array::GenericArray},
+    aead::{Aead, KeyInit, Payload, consts::U12},
     aes::{Aes128, Aes192, Aes256},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyIvInit as _, block_padding::Pkcs7};
+use cbc::cipher::{
+    BlockCipherDecrypt, BlockModeDecrypt as _, KeyIvInit as _, block_padding::Pkcs7,
+};
 use crypto_secretbox::XSalsa20Poly1305;
 use quorate_backup::SecretsCheck;
 use serde_json::Value;
@@ -91,10 +93,10 @@ pub(super) fn decrypt(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> O
             ("aescbc", 16) => cbc::<Aes128>(&key, data),
             ("aescbc", 24) => cbc::<Aes192>(&key, data),
             ("aescbc", 32) => cbc::<Aes256>(&key, data),
-            ("aesgcm", 16) => sealed::<AesGcm<Aes128, U12>>(&key, data, 12, path),
-            ("aesgcm", 24) => sealed::<AesGcm<Aes192, U12>>(&key, data, 12, path),
-            ("aesgcm", 32) => sealed::<AesGcm<Aes256, U12>>(&key, data, 12, path),
-            ("secretbox", 32) => sealed::<XSalsa20Poly1305>(&key, data, 24, b""),
+            ("aesgcm", 16) => gcm::<AesGcm<Aes128, U12>>(&key, data, path),
+            ("aesgcm", 24) => gcm::<AesGcm<Aes192, U12>>(&key, data, path),
+            ("aesgcm", 32) => gcm::<AesGcm<Aes256, U12>>(&key, data, path),
+            ("secretbox", 32) => secretbox(&key, data),
             _ => None,
         }
     };
@@ -102,12 +104,12 @@ pub(super) fn decrypt(path: &[u8], stored: &[u8], keys: &[(String, Value)]) -> O
 }
 
 /// CBC is not authenticated, so the beginning of the first block shows whether the key is right. The value begins with the IV.
-fn cbc<C: KeyInit + BlockCipher + BlockDecryptMut>(key: &[u8], data: &[u8]) -> Option<Plain> {
+fn cbc<C: KeyInit + BlockCipherDecrypt>(key: &[u8], data: &[u8]) -> Option<Plain> {
     let (iv, blocks) = data.split_at_checked(16)?;
     let mut plain = Zeroizing::new(blocks.to_vec());
     let length = cbc::Decryptor::<C>::new_from_slices(key, iv)
         .ok()?
-        .decrypt_padded_mut::<Pkcs7>(&mut plain)
+        .decrypt_padded::<Pkcs7>(&mut plain)
         .ok()?
         .len();
     plain.truncate(length);
@@ -115,15 +117,19 @@ fn cbc<C: KeyInit + BlockCipher + BlockDecryptMut>(key: &[u8], data: &[u8]) -> O
 }
 
 /// The value begins with the nonce.
-fn sealed<C: KeyInit + Aead>(
-    key: &[u8],
-    data: &[u8],
-    nonce_bytes: usize,
-    aad: &[u8],
-) -> Option<Plain> {
-    let (nonce, msg) = data.split_at_checked(nonce_bytes)?;
+fn gcm<C: KeyInit + Aead>(key: &[u8], data: &[u8], aad: &[u8]) -> Option<Plain> {
+    let (nonce, msg) = data.split_at_checked(12)?;
     let cipher = C::new_from_slice(key).ok()?;
-    let plain = cipher.decrypt(GenericArray::from_slice(nonce), Payload { msg, aad });
+    let plain = cipher.decrypt(nonce.try_into().ok()?, Payload { msg, aad });
+    plain.ok().map(Zeroizing::new)
+}
+
+/// The value begins with the nonce.
+fn secretbox(key: &[u8], data: &[u8]) -> Option<Plain> {
+    use crypto_secretbox::aead::{Aead as _, KeyInit as _};
+    let (nonce, sealed) = data.split_first_chunk::<24>()?;
+    let cipher = XSalsa20Poly1305::new_from_slice(key).ok()?;
+    let plain = cipher.decrypt(nonce.into(), sealed);
     plain.ok().map(Zeroizing::new)
 }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{
     guard::{needed_for_snapshot, snapshot_reserve},
     observation::{Kubelet, Snapshot},

@@ -170,7 +170,7 @@ fn lease_error(log: &str, now_ms: u64) -> Option<String> {
         let is_about_lease = lower.contains("error retrieving resource lock")
             || lower.contains("error retrieving lease lock");
         let age_ms = now_ms.saturating_sub(utc::parse_ms(time)?);
-        Some((age_ms, error_in(text)?)).filter(|_| is_about_lease && age_ms < 30_000)
+        (is_about_lease && age_ms < 30_000).then_some((age_ms, error_in(text)?))
     };
     let mut recent = Vec::from_iter(log.lines().filter_map(failure));
     let keeps_failing = recent.len() >= LEASE_ERRORS_MIN;

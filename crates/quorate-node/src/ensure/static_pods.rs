@@ -194,7 +194,7 @@ async fn wait_until_closed(
 }
 
 fn digest(text: &str) -> String {
-    use quorate_base::sha256::{Digest as _, Sha256};
+    use quorate_base::sha256::Sha256;
     facts::hex(&Sha256::digest(text))
 }
 

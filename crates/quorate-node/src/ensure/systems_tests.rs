@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::observation::Firewall;
 
 use super::{packages::Format, prepared::set_names};

@@ -55,7 +55,8 @@ fn kubeconfig(certificate: &str, key: &KeyPair) -> String {
 }
 
 fn host() -> Host {
-    let (machine, key) = (testing::machine(), KeyPair::generate().unwrap());
+    let machine = testing::machine();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let (root, ca) = ca("kubernetes", None);
     let old = params().signed_by(&key, &ca).unwrap().pem();
     machine.write("/etc/kubernetes/pki/ca.crt", root.pem());

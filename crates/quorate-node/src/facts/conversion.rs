@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Missing, Seen,
     observation::{

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
-use quorate_base::sha256::{Digest as _, Sha256};
 use quorate_kube::{Client, KubeError};
 use quorate_plan::{
     Missing, Seen,
@@ -152,25 +151,10 @@ impl Signing {
     }
 }
 
-/// HMAC-SHA256 (RFC 2104). Its result is compared with public data, so the comparison need not take constant time.
-fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
-    const BLOCK: usize = 64;
-    let mut block = Zeroizing::new([0u8; BLOCK]);
-    if key.len() > BLOCK {
-        block[..32].copy_from_slice(&Sha256::digest(key));
-    } else {
-        block[..key.len()].copy_from_slice(key);
-    }
-    let padded = |pad: u8| Zeroizing::new(block.map(|byte| byte ^ pad));
-    let inner = Sha256::new()
-        .chain_update(padded(0x36).as_slice())
-        .chain_update(message)
-        .finalize();
-    Sha256::new()
-        .chain_update(padded(0x5c).as_slice())
-        .chain_update(inner)
-        .finalize()
-        .into()
+/// HMAC-SHA256. Its result is compared with public data, so the comparison need not take constant time.
+fn hmac(key: &[u8], message: &[u8]) -> Vec<u8> {
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
+    ring::hmac::sign(&key, message).as_ref().to_vec()
 }
 
 /// The server in kube-proxy's kubeconfig. `None`: the ConfigMap does not exist, or contains no server.
@@ -189,7 +173,7 @@ mod tests {
     #[test]
     fn hmac_is_that_of_the_standard() {
         // RFC 4231, test cases 2 and 6.
-        let hex = |bytes: [u8; 32]| crate::facts::hex(&bytes);
+        let hex = |bytes: Vec<u8>| crate::facts::hex(&bytes);
         assert_eq!(
             hex(hmac(b"Jefe", b"what do ya want for nothing?")),
             "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"

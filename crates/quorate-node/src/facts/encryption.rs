@@ -1,6 +1,6 @@
 //! Reads an EncryptionConfiguration. Only fingerprints of its keys leave this module.
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::control_plane::encryption::{Encryption, IDENTITY, Rule};
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -38,7 +38,11 @@ fn keys(provider: &str, settings: &Value) -> Vec<String> {
         _ => list(&settings["keys"])
             .map(|key| {
                 let lines = key["secret"].as_str().unwrap_or_default().lines();
-                let digest = lines.fold(Sha256::new(), Sha256::chain_update).finalize();
+                let digest = {
+                    let mut hash = Sha256::new();
+                    lines.for_each(|line| hash.update(line));
+                    hash.finalize()
+                };
                 format!("{}:{}", named(key), super::hex(&digest[..4]))
             })
             .collect(),

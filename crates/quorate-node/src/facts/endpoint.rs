@@ -376,7 +376,7 @@ mod tests {
         let names = ["kubernetes".to_owned(), "api.test".to_owned()];
         let certificate = rcgen::CertificateParams::new(names).unwrap();
         let certificate = certificate.signed_by(&key, &rcgen::Issuer::new(params, own));
-        let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+        let provider = quorate_tls::provider();
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

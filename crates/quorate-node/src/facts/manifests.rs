@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Seen,
     derived::dry_run::FILES,

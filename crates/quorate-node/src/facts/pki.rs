@@ -7,7 +7,7 @@ use std::{
 };
 
 use base64::Engine as _;
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{
     observation::{Certificate, FileFault, Pki},
     primitives::secrets,

@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Seen,
     observation::{Firewall, Look, Nft, System, Unit},

@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use tonic::Status;
 
 use super::containerd_api::call;

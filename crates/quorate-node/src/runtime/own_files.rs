@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{NodeName, Refusal, derived::edited::Edited};
 
 use super::{

@@ -151,7 +151,7 @@ fn draft_in_place(
                 draft.refuse(refusal);
             }
             let voters = quorum.voter_count();
-            let next = Some(node).filter(|_| leaving_node.votes() && voters == 3);
+            let next = (leaving_node.votes() && voters == 3).then_some(node);
             convergence.remove(draft, &first, &leaving_node, voters, next, []);
             convergence.clear_places(draft, &first, &leaving_node);
             draft.to_be_removed.insert(node.clone());

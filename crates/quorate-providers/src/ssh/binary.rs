@@ -7,10 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_base::{
-    file,
-    sha256::{Digest as _, Sha256},
-};
+use quorate_base::{file, sha256::Sha256};
 
 use super::{
     command::{Control, SetupError},

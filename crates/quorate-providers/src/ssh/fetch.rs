@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_backup::{Partial, has_room};
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{NodeName, observation::Receipt, protocol::wire::BACKUP_PART_BYTES_MAX};
 use tokio::{
     fs::File,
@@ -274,7 +274,7 @@ async fn take(
     fill(from, &mut said).await?;
     fill(from, &mut sum).await?;
     let seen = digest.finalize();
-    if u64::from_be_bytes(said) != bytes || sum != seen.as_slice() || bytes == 0 {
+    if u64::from_be_bytes(said) != bytes || sum != *seen || bytes == 0 {
         return Err(Broken::Senseless(
             "data that does not match the host's checksum".into(),
         ));

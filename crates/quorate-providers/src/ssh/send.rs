@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use serde::Deserialize;
 use tokio::{
     fs::File,

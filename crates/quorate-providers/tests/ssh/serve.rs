@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Fence, HostState, Intent, Refusal, Request, Sealed, Seen,
     guard::admit::Recipient,

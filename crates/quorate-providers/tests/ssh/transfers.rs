@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, time::Instant};
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_exec::HostError;
 use quorate_plan::{HostState, state};
 use quorate_providers::{Backups, NodeBinaries, NodeBinary, SshAccess};

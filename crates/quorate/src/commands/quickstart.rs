@@ -195,7 +195,7 @@ fn check_go(toolchain: Option<&[u8]>) -> Result<(), Failure> {
     };
     let message = format!("{problem}, and some components are compiled");
     Err(Failure::new(Exit::Unexpected, message).hint(
-        "install Go 1.21 or later; if only root lacks it, run `sudo env \"PATH=$PATH\" quorate quickstart`",
+        "install Go 1.27 or later; if only root lacks it, run `sudo env \"PATH=$PATH\" quorate quickstart`",
     ))
 }
 

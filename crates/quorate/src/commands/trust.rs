@@ -9,7 +9,7 @@ use base64::{
 };
 use clap::Args;
 use quorate_base::file;
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use quorate_plan::{NodeName, Spec, spec::Provider};
 use quorate_providers::{Control, HostKeys, host_keys};
 

@@ -38,7 +38,7 @@ impl Api {
         let names = ["localhost", "127.0.0.1", "api.lab.example"].map(str::to_owned);
         let certificate = CertificateParams::new(names).unwrap();
         let certificate = certificate.signed_by(&key, &issuer).unwrap().pem();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = quorate_tls::provider();
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use sha2::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use x509_parser::{extensions::GeneralName, pem::Pem, prelude::FromDer as _};
 
 use super::{bare::Bare, stage::Stage};

@@ -8,9 +8,9 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use quorate_base::debian::Download;
+use quorate_base::sha256::Sha256;
 use quorate_local::Local;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use super::stage::Stage;
 use crate::servers::official_repository::base_of_hosts;

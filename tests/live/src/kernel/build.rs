@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_base::debian::Download;
-use sha2::{Digest, Sha256};
+use quorate_base::sha256::Sha256;
 
 use crate::harness::{
     go_module,

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use serde_json::Value;
 
 use super::{in_thread, of_containerd};

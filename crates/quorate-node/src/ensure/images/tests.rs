@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::sha256::{Digest as _, Sha256};
+use quorate_base::sha256::Sha256;
 use serde_json::{Value, json};
 
 use super::{Condition, Record, Records, containerd_api, of_bundle};
