@@ -21,7 +21,7 @@ pub struct Options {
     /// The benchmark.
     #[arg(value_enum)]
     name: Name,
-    /// Repetitions of each measurement. Default: 5, and 3 for `snapshot`.
+    /// Repetitions of each measurement. Default: 5, 3 for `snapshot`, and 1 for `encryption`.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
     rounds: Option<u16>,
     /// For `snapshot`: the data that is added to etcd, in MiB.
@@ -57,6 +57,8 @@ enum Name {
     Status,
     /// Upgrade three control-plane nodes to a patch release under load, beside `kubeadm upgrade` by hand, once: time, failed requests, and gaps.
     Upgrade,
+    /// Rewrite 10,000 Secrets with a new key, beside `kubectl replace`: time and memory.
+    Encryption,
 }
 
 /// The patch release that `upgrade` goes to.
@@ -76,6 +78,7 @@ const ANSIBLE: Tool = Tool {
 pub fn run(options: &Options) -> Result<ExitCode> {
     let rounds = options.rounds.unwrap_or(match options.name {
         Name::Snapshot => 3,
+        Name::Encryption => 1,
         _ => 5,
     });
     let cases: &[&str] = match options.name {
@@ -86,6 +89,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         Name::Snapshot => &["bench-snapshot", "bench-memory"],
         Name::Status => &["bench-status"],
         Name::Upgrade => &["bench-upgrade"],
+        Name::Encryption => &["bench-encryption"],
         Name::Scale => return scale::run(rounds),
         Name::Lb => return bench_lb::run("compare", rounds),
         Name::LbSoak => return bench_lb::run("soak", rounds),
@@ -103,6 +107,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         | Name::Convert
         | Name::Failover
         | Name::Snapshot
+        | Name::Encryption
         | Name::Scale
         | Name::Lb
         | Name::LbSoak => Vec::new(),

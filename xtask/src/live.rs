@@ -31,6 +31,7 @@ pub enum Need {
     Packaging,
     Terraform,
     Cilium,
+    MetricsServer,
     Guest,
     Kernel,
     S3,

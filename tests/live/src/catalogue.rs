@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::{
     ansible, aws, backup, bench, convert, create, drill, harness::stage::Stage, health, kernel,
-    lifecycle, maintenance, membership, monitor, old, release, systems, upgrade,
+    lifecycle, maintenance, membership, monitor, old, release, security, systems, upgrade,
 };
 
 /// The Kubernetes version of the manual.
@@ -59,6 +59,8 @@ pub enum Need {
     Terraform,
     /// Cilium's images, which take longer to build than their chains to run.
     Cilium,
+    /// The image of metrics-server.
+    MetricsServer,
     /// QEMU.
     Guest,
     /// User-Mode Linux, and xtask's own program.
@@ -85,6 +87,7 @@ pub fn chains() -> impl Iterator<Item = &'static Chain> {
         create::CHAINS,
         membership::CHAINS,
         maintenance::CHAINS,
+        security::CHAINS,
         health::CHAINS,
         monitor::CHAINS,
         drill::CHAINS,

@@ -20,6 +20,7 @@ mod monitor;
 mod old;
 mod prebuilt;
 mod release;
+mod security;
 mod servers;
 mod systems;
 mod upgrade;
@@ -36,6 +37,7 @@ usage: quorate-live list
        quorate-live bundle VERSION PROGRAMS OUT CACHE
        quorate-live cilium
        quorate-live kernel
+       quorate-live metrics-server
        quorate-live old-programs
        quorate-live ordinary-cluster";
 
@@ -85,6 +87,7 @@ fn run(arguments: &[&str]) -> Result<bool> {
         }
         ["kernel"] => kernel::build::kernel().map(|()| true),
         ["ordinary-cluster"] => kernel::newcomer::ordinary_cluster().map(|()| true),
+        ["metrics-server"] => security::metrics_server::build().map(|_| true),
         ["old-programs"] => old::images::build().map(|()| true),
         _ => bail!("{USAGE}"),
     }

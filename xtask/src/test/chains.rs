@@ -88,6 +88,7 @@ impl Test<'_> {
                 | Need::Packaging
                 | Need::Guest
                 | Need::Operator
+                | Need::MetricsServer
                 | Need::Cilium => {}
             }
         }
@@ -107,6 +108,12 @@ impl Test<'_> {
             let mut build = Command::new(&self.program);
             build.arg("cilium").envs(variables.iter().cloned());
             self.progress.build("Build Cilium", &mut build)?;
+        }
+        if chain.needs.contains(&Need::MetricsServer) {
+            self.progress.build(
+                "Build metrics-server",
+                Command::new(&self.program).arg("metrics-server"),
+            )?;
         }
         if chain.needs.contains(&Need::Kernel) {
             let mut build = Command::new(&self.program);

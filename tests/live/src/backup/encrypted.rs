@@ -116,13 +116,24 @@ pub fn all_decrypt(stage: &mut Stage, hosts: &Bare, nodes: &[&str]) {
 
 /// Gives all API servers a key, and returns it.
 pub fn encrypt(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<String> {
+    encrypt_on(stage, hosts, file, &NODES, "secrets")
+}
+
+/// Like [`encrypt`], for these nodes and this list of resources.
+pub fn encrypt_on(
+    stage: &mut Stage,
+    hosts: &Bare,
+    file: &str,
+    nodes: &[&str],
+    resources: &str,
+) -> Result<String> {
     let key = hosts.run("cp-1", "head -c 32 /dev/urandom | base64")?;
     let key = key.trim();
-    for node in NODES {
+    for node in nodes {
         hosts.run(node, &format!(
             "umask 077; mkdir {FOLDER}; cd /etc/kubernetes
              printf '%s\\n' 'apiVersion: apiserver.config.k8s.io/v1' 'kind: EncryptionConfiguration' \
-               'resources: [{{ resources: [secrets], providers: [{{ aescbc: {{ keys: [{{ name: one, secret: {key} }}] }} }}, {{ identity: {{}} }}] }}]' >{CONFIGURATION}
+               'resources: [{{ resources: [{resources}], providers: [{{ aescbc: {{ keys: [{{ name: one, secret: {key} }}] }} }}, {{ identity: {{}} }}] }}]' >{CONFIGURATION}
              sed -e 's|^    - kube-apiserver$|&\\n    - --{FLAG}={CONFIGURATION}|' \
                -e 's|^    volumeMounts:$|&\\n    - {{ name: enc, mountPath: {FOLDER}, readOnly: true }}|' \
                -e 's|^  volumes:$|&\\n  - {{ name: enc, hostPath: {{ path: {FOLDER}, type: DirectoryOrCreate }} }}|' manifests/kube-apiserver.yaml >edited
@@ -133,7 +144,7 @@ pub fn encrypt(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<String> {
         "pgrep -f '^kube-apiserver --{FLAG}'; {KUBECTL} --server https://127.0.0.1:6443 --tls-server-name kubernetes get --raw /readyz"
     );
     stage.wait("all API servers encrypt Secrets", WITHIN, |_| {
-        NODES.iter().all(|node| hosts.holds(node, &runs))
+        nodes.iter().all(|node| hosts.holds(node, &runs))
     });
     healthy(stage, file, WITHIN)?;
     Ok(key.to_owned())

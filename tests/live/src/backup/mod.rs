@@ -6,7 +6,7 @@ mod cluster;
 pub mod continuity;
 pub mod copies;
 mod disaster;
-mod encrypted;
+pub mod encrypted;
 mod etcd;
 mod five;
 mod killed;

@@ -25,6 +25,9 @@ pub(super) const VALUE_MIB: usize = 4;
 pub(super) const SETTINGS: &str =
     "etcd: { extraArgs: { quota-backend-bytes: 8589934592, max-request-bytes: 8388608 } }\n";
 
+/// The kind of process that `quorate node` is.
+pub const ON_HOST: &str = "Quorate on a host";
+
 /// The pause between two readings of memory.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -92,20 +95,26 @@ fn measure(stage: &mut Stage, command: &[&str]) -> Result<String> {
 fn peaks_mib(ending: Ending) -> Result<BTreeMap<&'static str, f64>> {
     let mut peaks = BTreeMap::new();
     while !ending.comes_within(PAUSE) {
-        for process in fs::read_dir("/proc")?.flatten() {
-            // Other entries, and processes that have ended meanwhile, have no text.
-            let read = |name| fs::read_to_string(process.path().join(name)).unwrap_or_default();
-            let Some(kind) = kind_of(&read("cmdline")) else {
-                continue;
-            };
-            let status = read("status");
-            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-            let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-            let peak = peaks.entry(kind).or_insert(0.0_f64);
-            *peak = peak.max(kib.unwrap_or_default() / 1024.0);
-        }
+        raise_peaks(&mut peaks)?;
     }
     Ok(peaks)
+}
+
+/// Reads the processes once, and keeps the highest `VmHWM` of each kind, in MiB.
+pub fn raise_peaks(peaks: &mut BTreeMap<&'static str, f64>) -> Result<()> {
+    for process in fs::read_dir("/proc")?.flatten() {
+        // Other entries, and processes that have ended meanwhile, have no text.
+        let read = |name| fs::read_to_string(process.path().join(name)).unwrap_or_default();
+        let Some(kind) = kind_of(&read("cmdline")) else {
+            continue;
+        };
+        let status = read("status");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
+        let peak = peaks.entry(kind).or_insert(0.0_f64);
+        *peak = peak.max(kib.unwrap_or_default() / 1024.0);
+    }
+    Ok(())
 }
 
 fn kind_of(command_line: &str) -> Option<&'static str> {
@@ -116,7 +125,7 @@ fn kind_of(command_line: &str) -> Option<&'static str> {
     match (program, verb) {
         ("etcd", _) if is_copy => Some("the temporary etcd"),
         ("etcdutl", _) if is_copy => Some("etcdutl"),
-        (_, "node") if program.starts_with("quorate") => Some("Quorate on a host"),
+        (_, "node") if program.starts_with("quorate") => Some(ON_HOST),
         (_, "backup" | "restore") if program.starts_with("quorate") => {
             Some("Quorate on the operator's machine")
         }

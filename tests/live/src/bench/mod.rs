@@ -1,6 +1,7 @@
 //! The benchmarks of `cargo xtask bench`. They report times, and also check that the measured operations succeed.
 
 pub mod convert;
+pub mod encryption;
 pub mod memory;
 pub mod orchestrate;
 pub mod replace;
@@ -99,6 +100,17 @@ pub const CHAINS: &[Chain] = &[
             name: "bench-upgrade",
             about: "a patch upgrade of three control-plane nodes under load, by Quorate and by hand with kubeadm",
             run: upgrade::run,
+        }],
+    },
+    Chain {
+        name: "bench-encryption",
+        tier: Tier::Bench,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "bench-encryption",
+            about: "10,000 Secrets are rewritten with a new key, by Quorate and with kubectl",
+            run: encryption::run,
         }],
     },
 ];
