@@ -6,7 +6,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    backup::restore::populate_with,
+    backup::{encrypted::all_decrypt, restore::populate_with},
     convert::conversion::pinned,
     create::bring_up::healthy,
     harness::{
@@ -18,6 +18,7 @@ use crate::{
         stage::{Stage, said},
         stock,
     },
+    security::{keys, secrets::are_stored_with},
     servers::{official_repository::OfficialRepositories, registry::Registry},
     upgrade::{minor::stops, patch::NEW},
 };
@@ -124,7 +125,7 @@ impl Cluster {
         Ok(new)
     }
 
-    /// Checks that the cluster is healthy, and has exactly the nodes of its file.
+    /// Checks that the cluster is healthy, has exactly the nodes of its file, and encrypts its Secrets.
     pub fn check(&self, stage: &mut Stage) -> Result<()> {
         healthy(stage, &self.file, SHOWS_MAX)?;
         stage.wait("the `kubernetes` service follows", SHOWS_MAX, |stage| {
@@ -139,6 +140,15 @@ impl Cluster {
             &(members, nodes.lines().count()),
             &(self.nodes.len(), self.nodes.len()),
         );
+        let (hosts, key) = (&self.hosts, keys::first(&self.hosts, self.nodes[0])?);
+        are_stored_with(
+            stage,
+            hosts,
+            self.nodes[0],
+            "secrets",
+            ("secretbox", &key.name),
+        )?;
+        all_decrypt(stage, hosts, &self.nodes);
         Ok(())
     }
 }
@@ -237,7 +247,7 @@ fn install(stage: &mut Stage) -> Result<()> {
     packages::check_program(stage)
 }
 
-/// Runs `quorate init`, and edits what differs at this site: addresses, the SSH key, no DNS, and mirrors instead of the internet.
+/// Runs `quorate init`, and edits what differs at this site: addresses, the SSH key, no DNS, and mirrors instead of the internet. Turns encryption on.
 pub fn cluster_file(
     stage: &mut Stage,
     hosts: &Bare,
@@ -258,6 +268,7 @@ pub fn cluster_file(
     stage.succeed(&[&init[..], &["--kubernetes", &kubernetes, &file]].concat())?;
     let text = fs::read_to_string(&file)?.replace("192.0.2.", NETWORK);
     let text = text.replace("  port: 6443\n", "  port: 6443\n  hostsFile: managed\n");
+    let text = text + "encryption: true\n";
     fs::write(&file, for_this_site(text, hosts, repositories, registry)?)?;
     Ok(file)
 }
