@@ -158,7 +158,7 @@ pub(crate) struct Run<'a, H, I> {
     /// Whether the run has changed something. Afterwards the cluster may need a moment until planning yields the rest of the plan again.
     pub(crate) acted: Cell<bool>,
     /// How often the run has acted on each step.
-    pub(crate) tries: RefCell<Vec<(Step, u32)>>,
+    pub(crate) tries: RefCell<Vec<(String, Step, u32)>>,
     /// Whether the cluster can safely stay as it is, according to an observation after the last action. If so, the run can stop while it waits.
     pub(crate) rests: Cell<bool>,
     /// The number of steps in the latest plan.

@@ -183,20 +183,23 @@ impl<H: Hosts, I: Infra> RunningStage<'_, '_, H, I> {
         step.status(self.observed.borrow_mut().now())
     }
 
-    /// Counts how often the run has acted on a step. If an end state is repeatedly lost, the run reports a failure instead of repeating the step
+    /// Counts how often the run has acted on a step of this stage. If an end state is repeatedly lost, the run reports a failure instead of repeating the step
     /// forever.
     fn try_again(&self, step: &Step) -> Result<(), Failure> {
         let mut tries = self.run.tries.borrow_mut();
-        match tries.iter_mut().find(|(tried, _)| tried == step) {
-            Some((_, times)) if *times >= pace::TRIES_MAX => Err(Failure::Failed(format!(
+        match tries
+            .iter_mut()
+            .find(|(title, tried, _)| tried == step && *title == self.stage.title)
+        {
+            Some((.., times)) if *times >= pace::TRIES_MAX => Err(Failure::Failed(format!(
                 "the step succeeded {times} times in this run, but its result did not last"
             ))),
-            Some((_, times)) => {
+            Some((.., times)) => {
                 *times += 1;
                 Ok(())
             }
             None => {
-                tries.push((step.clone(), 1));
+                tries.push((self.stage.title.clone(), step.clone(), 1));
                 Ok(())
             }
         }
