@@ -14,7 +14,7 @@ use quorate_plan::backup::BackupDescription;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::Hashed;
+use crate::{Hashed, authority};
 
 /// The format that this version writes. Format 1 is an uncompressed tar file, which earlier releases wrote before a conversion.
 const FORMAT: u64 = 2;
@@ -39,6 +39,8 @@ const ZSTD_LEVEL: i32 = 1;
 /// Limits far above any real node.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 const ENTRIES_MAX: usize = 50_000;
+const AUTHORITY_FILES_MAX: usize = 1000;
+const AUTHORITY_BYTES_MAX: u64 = 64 << 10;
 
 /// Why an archive was not read.
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +85,8 @@ pub struct Contents {
     pub description: BackupDescription,
     /// Its files, in order.
     pub entries: Vec<Entry>,
+    /// The content of those that may be public files of the CA set, by their paths on the host.
+    pub authority_files: BTreeMap<String, Vec<u8>>,
 }
 
 /// Whether an archive can contain a file with this name: it stays inside the folder of an extraction, and needs no escaping among the checksums.
@@ -148,6 +152,7 @@ pub fn read(mut from: impl Read, into: Option<&Path>) -> Result<Contents, Archiv
     let mut archive = tar::Archive::new(zstd::Decoder::new(magic.chain(from))?);
     let (mut description, mut recorded) = (None, None);
     let (mut entries, mut sums) = (Vec::new(), String::new());
+    let mut authority_files = BTreeMap::new();
     for entry in archive.entries()? {
         let mut entry = entry?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
@@ -167,7 +172,16 @@ pub fn read(mut from: impl Read, into: Option<&Path>) -> Result<Contents, Archiv
                 .take(TEXT_BYTES_MAX)
                 .read_to_string(&mut text)?;
         }
-        let mut content = Hashed::new(text.as_bytes().chain(entry));
+        let mut public = Vec::new();
+        if let Some(path) = name.strip_prefix(FILES)
+            && authority::PUBLIC.iter().any(|end| path.ends_with(end))
+            && authority_files.len() < AUTHORITY_FILES_MAX
+        {
+            let mut limited = entry.by_ref().take(AUTHORITY_BYTES_MAX);
+            limited.read_to_end(&mut public)?;
+            authority_files.insert(path.to_owned(), public.clone());
+        }
+        let mut content = Hashed::new(text.as_bytes().chain(public.as_slice()).chain(entry));
         match into {
             Some(folder) => extract(&mut content, &folder.join(&name), mode)?,
             None => drop(io::copy(&mut content, &mut io::sink())?),
@@ -200,6 +214,7 @@ pub fn read(mut from: impl Read, into: Option<&Path>) -> Result<Contents, Archiv
     Ok(Contents {
         description,
         entries,
+        authority_files,
     })
 }
 

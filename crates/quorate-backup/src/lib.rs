@@ -3,6 +3,7 @@
 
 pub mod age_header;
 pub mod archive;
+pub mod authority;
 pub mod bucket;
 pub mod format_1;
 mod hashed;

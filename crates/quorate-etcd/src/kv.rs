@@ -1,4 +1,4 @@
-//! Reads and writes keys. Has only what the drills and the repair of stale Kubernetes endpoints need.
+//! Reads and writes keys. Has only what Quorate needs.
 
 use std::time::Duration;
 
@@ -142,6 +142,48 @@ impl Client {
             .into_iter()
             .map(|entry| entry.key)
             .collect())
+    }
+
+    /// Passes every key that starts with `prefix` to `visit`, with its value. Only a few values are in memory at a time. Each is at least as new as
+    /// what a quorum had agreed on when the call began. `within` is the time limit for one request.
+    ///
+    /// # Errors
+    /// See [`EtcdError`].
+    pub async fn scan(
+        &self,
+        prefix: &[u8],
+        within: Duration,
+        mut visit: impl FnMut(KeyValue),
+    ) -> Result<(), EtcdError> {
+        // etcd counts the whole range of each request, so values are read in short ranges.
+        const KEYS: i64 = 10_000;
+        // The largest values that etcd accepts fit into one response.
+        const VALUES: usize = 20;
+        let mut start = prefix_start(prefix);
+        loop {
+            let request = wire::RangeRequest {
+                key: start.clone(),
+                range_end: prefix_end(prefix),
+                limit: KEYS,
+                keys_only: true,
+                ..Default::default()
+            };
+            let page = self.range(request, within).await?;
+            for chunk in page.kvs.chunks(VALUES) {
+                let end = [chunk[chunk.len() - 1].key.as_slice(), &[0]].concat();
+                let request = wire::RangeRequest {
+                    key: std::mem::replace(&mut start, end.clone()),
+                    range_end: end,
+                    serializable: true,
+                    ..Default::default()
+                };
+                let values = self.range(request, within).await?.kvs;
+                values.into_iter().map(KeyValue::from).for_each(&mut visit);
+            }
+            if !page.more {
+                return Ok(());
+            }
+        }
     }
 
     /// Counts the keys that this member had at a revision. Works without a quorum.

@@ -185,6 +185,30 @@ impl Secret for SealedUrls {
     }
 }
 
+/// The text of Quorate's encryption configuration.
+pub(crate) struct EncryptionKeys(pub(crate) Zeroizing<Vec<u8>>);
+
+/// The serving certificate of a kubelet and its key, as PEM.
+pub(crate) struct KubeletPair(pub(crate) Zeroizing<Vec<u8>>);
+
+macro_rules! of_one_part {
+    ($($Type:ident $name:literal),*) => {$(
+        impl Secret for $Type {
+            const NAME: &'static str = $name;
+
+            fn parts(&self) -> Vec<&[u8]> {
+                vec![&self.0]
+            }
+
+            fn from_parts(parts: Vec<Zeroizing<Vec<u8>>>) -> Option<Self> {
+                let [part] = <[_; 1]>::try_from(parts).ok()?;
+                Some(Self(part))
+            }
+        }
+    )*};
+}
+of_one_part!(EncryptionKeys "encryption keys", KubeletPair "serving certificate");
+
 /// Seals a secret to a recipient.
 pub(crate) fn seal<S: Secret>(secret: &S, to: &Recipient) -> Result<Sealed, SealError> {
     let recipient: x25519::Recipient =

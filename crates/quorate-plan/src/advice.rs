@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use crate::{
     Acceptance, Goal, Intent, Observation, Place, Planning, Refusal, Status,
     assessment::{Assessment, Health, Next, Notice, NoticeKind, pending},
+    control_plane::settings::API_SERVER,
+    observation::HostFacts,
     plan,
     refusal::RefusalCode,
 };
@@ -39,7 +41,8 @@ fn plan_of(intent: &Intent, seen: &Observation, command: &str) -> Option<Plannin
         ["repair"] => Goal::Repair,
         ["tune"] => Goal::tune(&intent.spec, seen).ok()?,
         ["replace", node] => Goal::replace(intent, node.parse().ok()?, None, seen).ok()?,
-        ["certs", "renew"] => Goal::RenewCertificates {
+        ["certs", "renew", ref options @ ..] => Goal::RenewCertificates {
+            cas: options == ["--ca"],
             nodes: [].into(),
             within_days: 30,
             signed: [].into(),
@@ -116,7 +119,16 @@ fn notices(intent: &Intent, seen: &Observation) -> Vec<Notice> {
             .iter()
             .map(|one| notice("cluster", NoticeKind::Pending, one.to_string())),
     );
-    for command in ["quorate apply", "quorate repair", "quorate certs renew"] {
+    let has_new_cas = |facts: &HostFacts| {
+        let unloaded = facts.maintenance.get().map(|own| &own.unloaded.readers);
+        unloaded.is_ok_and(|readers| readers.iter().any(|reader| reader != API_SERVER))
+    };
+    let mut hosts = seen.hosts.values().filter_map(|facts| facts.get().ok());
+    let renewal = match hosts.any(has_new_cas) {
+        true => "quorate certs renew --ca",
+        false => "quorate certs renew",
+    };
+    for command in ["quorate apply", "quorate repair", renewal] {
         let Some(planning) = plan_of(intent, seen, command) else {
             continue;
         };

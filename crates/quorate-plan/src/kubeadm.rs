@@ -76,7 +76,7 @@ pub struct ClusterSettings {
     /// Arguments and files from the cluster file. An original configuration has those of the static pods already: `tune` stores them there.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub extra: Settings,
-    /// Arguments for files with secrets, from the manifests of a cluster that Quorate created.
+    /// Arguments for files with secrets, from the manifests. A cluster of another tool only has the one that Quorate manages here.
     #[serde(default, skip_serializing_if = "ByHand::is_empty")]
     pub by_hand: ByHand,
     /// Whether the pod network replaces kube-proxy.
@@ -195,13 +195,17 @@ impl ClusterSettings {
     /// The `ClusterConfiguration` for the host with the address `own`. Arguments of its components may contain that address.
     fn cluster_configuration_of(&self, own: Option<IpAddr>) -> String {
         if let Some(adopted) = &self.adopted {
-            let endpoint = self.endpoint.to_string();
+            let (endpoint, mut extra) = (self.endpoint.to_string(), self.extra.clone());
+            for (name, value) in &self.by_hand.arguments {
+                let server = extra.0.entry(API_SERVER.to_owned()).or_default();
+                server.arguments.insert(name.clone(), vec![value.clone()]);
+            }
             return adopted.cluster_configuration(
                 &endpoint,
                 &self.kubernetes,
                 &self.sans,
                 own,
-                &self.extra,
+                &extra,
             );
         }
         let mut out = String::new();

@@ -61,6 +61,7 @@ pub fn violations(world: &World) -> Vec<String> {
             found.push(format!("{added_unstarted} members in flight at once"));
         }
     }
+    found.extend(world.unreadable_secrets());
     let authorities: BTreeSet<&String> = world
         .machines
         .values()

@@ -30,7 +30,8 @@ const OVERVIEW: &[(&str, &[(&str, &str)])] = &[
         ("tune", "Apply the components' arguments, files and timers"),
         ("maintain", "Run a command on one node after the other"),
         ("reboot", "Reboot one node after the other"),
-        ("certs", "Renew certificates"),
+        ("certs", "Renew certificates and CAs"),
+        ("encryption", "Show and rotate the key that encrypts Secrets"),
         ("etcd", "Show, defragment and upgrade etcd"),
         ("replace", "Replace or reinstall a node"),
         ("remove", "Remove a node"),
@@ -197,6 +198,8 @@ pub enum Command {
     Etcd(commands::etcd::Command),
     #[command(subcommand)]
     Certs(commands::certs::Command),
+    #[command(subcommand)]
+    Encryption(commands::encryption::Command),
     Status(commands::status::Arguments),
     Check(commands::status::CheckArguments),
     #[command(subcommand)]

@@ -140,6 +140,7 @@ impl Known {
             | Goal::RenewCertificates { .. }
             | Goal::Reboot { .. }
             | Goal::Defragment { .. }
+            | Goal::Encrypt { .. }
             | Goal::Drill
             | Goal::PlanUpgrade
             | Goal::UpgradeEtcd { .. }
@@ -241,6 +242,7 @@ impl Known {
                 | Goal::RenewCertificates { .. }
                 | Goal::Reboot { .. }
                 | Goal::Defragment { .. }
+                | Goal::Encrypt { .. }
                 | Goal::Drill
                 | Goal::PlanUpgrade
                 | Goal::UpgradeEtcd { .. }

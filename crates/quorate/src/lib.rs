@@ -148,6 +148,7 @@ async fn command(
         Command::Etcd(command) => Box::pin(commands::etcd::run(command, console, reach)).await,
         Command::Tune(arguments) => Box::pin(commands::tune::run(arguments, console, reach)).await,
         Command::Reboot(arguments) => commands::reboot::run(arguments, console, reach).await,
+        Command::Encryption(command) => commands::encryption::run(command, console, reach).await,
         Command::Certs(command) => commands::certs::run(command, console, reach).await,
         Command::Status(arguments) => commands::status::run(arguments, console, reach).await,
         Command::Check(arguments) => commands::status::check(arguments, console, reach).await,

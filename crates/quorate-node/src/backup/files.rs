@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_backup::archive;
+use quorate_backup::{archive, authority};
 use quorate_plan::{control_plane::adopted::CERTIFICATES, observation::Manifest};
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -111,11 +111,12 @@ fn is_per_node(path: &Path, pki_folder: &str) -> bool {
         || is_leaf(pki_folder)
 }
 
-/// Gives the host those files of an extracted backup that all nodes share and that it lacks. No file is replaced.
+/// Gives the host those files of an extracted backup that all nodes share and that it lacks. No file is replaced. `has_keys`: the host is known to
+/// have the encryption keys of the backup.
 ///
 /// # Errors
 /// Before any change, if the host has another CA, or lacks a key for the Secrets in the backup.
-pub(crate) fn put_back(paths: &Paths, extracted: &Path) -> Result<(), ActionError> {
+pub(crate) fn put_back(paths: &Paths, extracted: &Path, has_keys: bool) -> Result<(), ActionError> {
     let saved = Paths::below(extracted.join(archive::FILES));
     let mut found = BTreeMap::new();
     walk(&saved, Path::new("/"), &mut Vec::new(), &mut found)?;
@@ -132,11 +133,11 @@ pub(crate) fn put_back(paths: &Paths, extracted: &Path) -> Result<(), ActionErro
         }
         let is_ca = CA_FILES.iter().any(|name| place == paths.pki(name));
         let keys = encryption_keys(&content);
-        if !is_ca && keys.is_empty() {
+        if !is_ca && (has_keys || keys.is_empty()) {
             continue;
         }
         let own = Zeroizing::new(durable::read(&place)?.unwrap_or_default());
-        if is_ca && own.trim_ascii() != content.trim_ascii() {
+        if is_ca && !authority::are_the_same(&own, &content) {
             return Err(ActionError::new(
                 format!("{} differs from the file in the backup", path.display()),
                 "restore onto hosts of the backup's cluster, or onto empty ones",
@@ -245,7 +246,9 @@ mod tests {
         write(&saved, "enc.yaml", &encryption(&["b2xk"]));
         write(&paths, "enc.yaml", &encryption(&["bmV3"]));
         write(&paths, "audit.yaml", "newer");
-        let error = put_back(&paths, backup.path()).unwrap_err().to_string();
+        let error = put_back(&paths, backup.path(), false)
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains("lacks an encryption key") && !error.contains("b2xk"),
             "{error}"
@@ -253,14 +256,16 @@ mod tests {
         assert!(!paths.pki("ca.key").exists());
 
         write(&paths, "enc.yaml", &encryption(&["bmV3", "b2xk"]));
-        put_back(&paths, backup.path()).unwrap();
+        put_back(&paths, backup.path(), false).unwrap();
         let text = |path| durable::read_text(&paths.kubernetes(path)).unwrap();
         assert_eq!(text("pki/ca.key").unwrap(), "saved");
         assert_eq!(text("audit.yaml").unwrap(), "newer");
         assert_eq!(per_node.map(text), [None, None, None]);
 
         write(&paths, "pki/ca.key", "foreign");
-        let error = put_back(&paths, backup.path()).unwrap_err().to_string();
+        let error = put_back(&paths, backup.path(), false)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("ca.key differs from the file"), "{error}");
     }
 }

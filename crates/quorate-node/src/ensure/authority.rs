@@ -139,7 +139,7 @@ fn take_over(work: &Work<'_>, giver: &NodeName) -> Result<(), ActionError> {
 fn stage(paths: &Paths, node: &NodeName, giver: &NodeName, set: &CaSet) -> Result<(), ActionError> {
     for (name, bytes) in &set.files {
         if let Some(there) = durable::read(&paths.pki(name))?
-            && there != bytes.as_slice()
+            && !quorate_backup::authority::are_the_same(&there, bytes)
             && facts::usable::is_pem(&paths.pki(name))?
         {
             return Err(Refusal::ForeignAuthority {

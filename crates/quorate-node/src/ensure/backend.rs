@@ -49,7 +49,8 @@ impl Act for state::Backend {
 fn place_ca(paths: &Paths, ca: &ClusterCa) -> Result<(), ActionError> {
     let path = paths.at(BALANCER_CA);
     let there = durable::read(&path)?;
-    if there.as_deref() == Some(ca.pem.as_slice()) {
+    // `certs renew --ca` replaces a CA by its re-signed certificate.
+    if there.is_some_and(|there| quorate_backup::authority::are_the_same(&there, &ca.pem)) {
         return Ok(());
     }
     let config: Option<Value> = durable::read_json(&paths.balancer())?;

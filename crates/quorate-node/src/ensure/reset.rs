@@ -97,7 +97,12 @@ impl Act for state::Reset {
         backups_scheduled::remove(work).await?;
         durable::remove(&work.paths.run(facts::DRY_RUN))?;
         // The data is archived, so the kubelet may start without it.
-        for state in ["etcd-member.json", "founding.json"] {
+        for state in [
+            "etcd-member.json",
+            "founding.json",
+            facts::maintenance::UNLOADED,
+            facts::maintenance::KEY_CHANGE,
+        ] {
             take(work, &archive_dir, &format!("/var/lib/quorate/{state}"))?;
         }
         etcd_volume::forget(work.paths)?;

@@ -14,7 +14,7 @@ use quorate_plan::{
     state::{self, initial_cluster},
 };
 
-use super::{Act, Work, etcd_member, kubelet, required};
+use super::{Act, Work, cas, encryption, etcd_member, kubelet, own_api, required};
 use crate::{
     backup::{files, programs::EtcdPrograms, snapshot, transfer},
     error::ActionError,
@@ -69,8 +69,13 @@ async fn stage(
         .into());
     };
     let extracted = transfer::received(work.paths, &backup.summary.snapshot_sha256);
+    let put_back = || {
+        let has_keys = encryption::add_keys_of(work, backup, &extracted)?;
+        files::put_back(work.paths, &extracted, has_keys)?;
+        cas::renew_restored(work)
+    };
     if !restore.members.contains(&state.node) {
-        return files::put_back(work.paths, &extracted);
+        return put_back();
     }
     let etcd = etcd_manifest(work)?;
     let own_url = etcd.flag("initial-advertise-peer-urls").unwrap_or_default();
@@ -86,7 +91,7 @@ async fn stage(
             "correct the address in the cluster file, or restore onto a new host",
         ));
     }
-    files::put_back(work.paths, &extracted)?;
+    put_back()?;
     let data = data_directory(work)?;
     let staged = data.join(STAGED);
     if !data.exists() {
@@ -162,6 +167,7 @@ impl Act for state::RestoreInstalled {
     async fn act(&self, work: &Work<'_>, permit: Option<Permit>) -> Result<(), ActionError> {
         required(self, permit)?;
         stop_control_plane(work).await?;
+        encryption::use_added_keys(work)?;
         if !self.restore.members.contains(&self.node) {
             forget_member(work).await?;
             return record(work, &self.restore, RestorePhase::Installed, false);
@@ -248,6 +254,10 @@ impl Act for state::RestoreFinished {
             super::pod_subnet::renew_routes(work).await;
         }
         super::pod_subnet::follow(work).await?;
+        if self.restore.nodes().next() == Some(work.node) {
+            // The backup may be from before the CA was re-signed.
+            cas::publish(work, &own_api(work)?).await?;
+        }
         record(work, &self.restore, self.phase(), false)
     }
 }

@@ -12,7 +12,7 @@ use quorate_plan::{
 };
 use serde::Deserialize;
 
-use super::{certificate_digest, no_answer, patience};
+use super::{no_answer, patience, pki::ca_digest};
 use crate::{
     network::balancer::{SOCKET, Status, status},
     system::{
@@ -106,7 +106,7 @@ pub(super) fn with_unit(
 
 fn ca(paths: &Paths, config: &Config) -> Result<Option<String>, FileError> {
     match &config.health.ca_file {
-        Some(file) => certificate_digest(&paths.at(file)),
+        Some(file) => ca_digest(&paths.at(file)),
         None => Ok(None),
     }
 }

@@ -130,6 +130,15 @@ pub(crate) fn environment(
 
 /// The text of the unit, then of its drop-ins sorted by name. Of several files with the same name, only the one with the highest precedence counts.
 pub(super) fn units(paths: &Paths, name: &str) -> Result<Vec<String>, FileError> {
+    let mut texts = Vec::new();
+    for path in unit_files(paths, name)? {
+        texts.extend(durable::read_text(&path)?);
+    }
+    Ok(texts)
+}
+
+/// The paths of these files.
+pub(super) fn unit_files(paths: &Paths, name: &str) -> Result<Vec<PathBuf>, FileError> {
     let mut unit: Option<PathBuf> = None;
     let mut drop_ins: BTreeMap<std::ffi::OsString, PathBuf> = BTreeMap::new();
     for folder in UNITS {
@@ -151,14 +160,9 @@ pub(super) fn units(paths: &Paths, name: &str) -> Result<Vec<String>, FileError>
             }
         }
     }
-    let mut texts = Vec::new();
-    for path in unit.into_iter().chain(drop_ins.into_values()) {
-        // A masked file is a link to /dev/null.
-        if path.is_file() {
-            texts.extend(durable::read_text(&path)?);
-        }
-    }
-    Ok(texts)
+    // A masked file is a link to /dev/null.
+    let all = unit.into_iter().chain(drop_ins.into_values());
+    Ok(all.filter(|path| path.is_file()).collect())
 }
 
 /// The relevant settings of a unit.

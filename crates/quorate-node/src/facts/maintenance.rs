@@ -17,6 +17,8 @@ pub(crate) const UPGRADE: &str = "upgrade.json";
 pub(crate) const RENEWED: &str = "upgrade/certificates-renewed";
 pub(crate) const COMPLETED: &str = "maintenance-completed";
 pub(crate) const RESTARTING: &str = "restarting-pods.json";
+pub(crate) const UNLOADED: &str = "unloaded.json";
+pub(crate) const KEY_CHANGE: &str = "key-change.json";
 pub(crate) const PREVIOUS: &str = "previous";
 pub(crate) const PREVIOUS_CAUSE: &str = "previous/cause.json";
 pub(crate) const EARLIER_SETTINGS: &str = "previous-settings.json";
@@ -47,6 +49,9 @@ pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
             Some(Cause::Upgrade(_)) => false,
             None => paths.state(RESTARTING).exists() || paths.state(EARLIER_SETTINGS).exists(),
         },
+        unloaded: durable::read_json(&paths.state(UNLOADED))?.unwrap_or_default(),
+        key_change: durable::read_json(&paths.state(KEY_CHANGE))?,
+        is_hardened: super::hardening::is_complete(paths),
         swap_at_boot: super::swap::returns_at_boot(paths)?,
         lost_at_boot: super::kernel_settings::lost_at_boot(paths)?,
         edited: edited_files(paths)?,

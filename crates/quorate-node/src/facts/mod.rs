@@ -22,6 +22,7 @@ mod etcd;
 mod etcd_data;
 pub(crate) mod etcd_volume;
 mod flows;
+pub(crate) mod hardening;
 mod held;
 mod homes;
 mod kernel_settings;
@@ -81,7 +82,8 @@ pub(crate) use api::{adopted, parse_kubeadm_config};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, DnsPods, dns_constraint, dns_pods, own_dns_constraint};
 pub(crate) use conversion::{
-    CONVERSION_BACKUP, NOTE, RECEIPT, backup, kept, kubeconfigs, off_host, served_digest,
+    CONVERSION_BACKUP, KUBECONFIGS as ALL_KUBECONFIGS, NOTE, RECEIPT, backup, kept, kubeconfigs,
+    off_host, served_digest,
 };
 pub(crate) use conversion_api::unsigned;
 pub(crate) use endpoint::{ask as resolve_at, dns, has_pod_network};

@@ -7,8 +7,10 @@ use std::{
 };
 
 use base64::Engine as _;
+use quorate_backup::authority::{self, PUBLIC};
 use quorate_base::sha256::Sha256;
 use quorate_plan::{
+    control_plane::certificates::KUBELET_SERVING,
     observation::{Certificate, FileFault, Pki},
     primitives::secrets,
 };
@@ -21,15 +23,13 @@ use x509_parser::{
 
 use super::{outdated, usable};
 use crate::{
+    kubernetes::encryption,
     seal::CA_FILES,
     system::{
         durable::{self, FileError},
-        paths::Paths,
+        paths::{BALANCER_CA, Paths},
     },
 };
-
-/// The public files of the CA set.
-const PUBLIC: [&str; 4] = ["ca.crt", "front-proxy-ca.crt", "etcd/ca.crt", "sa.pub"];
 
 /// Leaf certificates below `pki`.
 pub(crate) const LEAVES: [&str; 7] = [
@@ -98,7 +98,10 @@ pub(crate) fn look(paths: &Paths) -> Result<Pki, FileError> {
         authority: authority_digest(paths)?,
         trusted: trusted(paths)?,
         missing,
-        cluster_ca: certificate_digest(&paths.pki("ca.crt"))?,
+        cluster_ca: ca_digest(&paths.pki("ca.crt"))?,
+        balancer_ca_not_after: read_certificate(&paths.at(BALANCER_CA))?.map(|ca| ca.not_after),
+        kubelet_serving: kubelet_serving(paths)?.map(Box::new),
+        encryption: super::encryption::look(paths, encryption::managed_path(paths)),
         certificates,
         outdated: outdated::look(paths)?
             .into_iter()
@@ -114,8 +117,7 @@ fn trusted(paths: &Paths) -> Result<BTreeMap<String, String>, FileError> {
     let short = |bytes: &[u8]| format!("{:.16x}", Sha256::digest(bytes));
     for name in PUBLIC {
         let bytes = durable::read(&paths.pki(name))?.unwrap_or_default();
-        let blocks = x509_parser::pem::Pem::iter_from_buffer(&bytes).map_while(Result::ok);
-        let blocks = Vec::from_iter(BTreeSet::from_iter(blocks.map(|block| block.contents)));
+        let blocks = Vec::from_iter(BTreeSet::from_iter(authority::public_keys(&bytes)));
         found.extend((!blocks.is_empty()).then(|| (name.to_owned(), short(&blocks.concat()))));
     }
     let pem = zeroize::Zeroizing::new(durable::read(&paths.pki("sa.key"))?.unwrap_or_default());
@@ -142,20 +144,36 @@ pub(crate) fn authority_digest(paths: &Paths) -> Result<Option<String>, FileErro
     if usable_ca_files(paths)?.len() < CA_FILES.len() {
         return Ok(None);
     }
-    let mut digest = Sha256::new();
+    let mut files = BTreeMap::new();
     for name in PUBLIC {
-        let path = paths.pki(name);
-        let bytes = durable::read(&path)?.unwrap_or_default();
-        // The first block of any kind: `sa.pub` has several usual ones, and hosts have stored this digest.
-        let (_, block) = x509_parser::pem::parse_x509_pem(&bytes)
-            .map_err(|err| FileError::senseless(&path, err.to_string()))?;
-        let der = block.contents;
-        digest.update(name);
-        digest.update([0]);
-        digest.update((der.len() as u64).to_be_bytes());
-        digest.update(&der);
+        files.insert(name, durable::read(&paths.pki(name))?.unwrap_or_default());
     }
-    Ok(Some(hex(&digest.finalize())))
+    let digest = authority::of_set(|name| files.get(name).map(Vec::as_slice));
+    let invalid = || FileError::senseless(&paths.pki(""), "a file of its CAs is not valid PEM");
+    digest.map(Some).ok_or_else(invalid)
+}
+
+/// See [`Pki::cluster_ca`]. `None`: there is no valid file.
+pub(crate) fn ca_digest(path: &Path) -> Result<Option<String>, FileError> {
+    let der = durable::read(path)?.and_then(|bytes| first(path, &bytes).ok());
+    Ok(der.and_then(|der| authority::of_file(quorate_tls::to_pem("CERTIFICATE", &der).as_bytes())))
+}
+
+/// The file with the key and the certificate that Quorate has issued for the kubelet. The kubelet's own two files are links to it.
+pub(crate) const KUBELET_PAIR: &str = "/var/lib/kubelet/pki/kubelet-serving.pem";
+
+fn kubelet_serving(paths: &Paths) -> Result<Option<Certificate>, FileError> {
+    let (path, ca) = (paths.at(KUBELET_SERVING), paths.pki("ca.crt"));
+    if !path
+        .read_link()
+        .is_ok_and(|to| to == paths.at(KUBELET_PAIR))
+    {
+        return Ok(None);
+    }
+    let pair = zeroize::Zeroizing::new(durable::read(&path)?.unwrap_or_default());
+    let trusted = durable::read(&ca)?.unwrap_or_default();
+    let is_signed = issued_by((&path, &pair), (&ca, &trusted)).unwrap_or(false);
+    Ok(parse_certificate(&path, &pair).ok().filter(|_| is_signed))
 }
 
 /// SHA-256 hash of a certificate in DER, in hexadecimal. `None`: there is no valid file.
@@ -437,133 +455,4 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing;
-
-    fn certificate(names: &[&str]) -> String {
-        let key = rcgen::KeyPair::generate().unwrap();
-        let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
-        let params = rcgen::CertificateParams::new(names).unwrap();
-        params.self_signed(&key).unwrap().pem()
-    }
-
-    fn kubeconfig(server: &str, user: &str) -> String {
-        format!(
-            "apiVersion: v1\nkind: Config\nclusters:\n- name: c\n  cluster:\n    server: {server}\n\
-             users:\n- name: u\n  user:\n    {user}\n"
-        )
-    }
-
-    #[test]
-    fn a_whole_set_and_a_part_of_one() {
-        let machine = testing::machine();
-        assert_eq!(look(&machine.paths).unwrap(), Pki::default());
-        machine.write("/etc/kubernetes/pki/ca.crt", certificate(&[]));
-        let worker = look(&machine.paths).unwrap();
-        assert!(worker.missing.is_empty() && worker.authority.is_none());
-        assert!(worker.cluster_ca.is_some());
-        machine.write("/etc/kubernetes/pki/ca.key", certificate(&[]));
-        assert_eq!(look(&machine.paths).unwrap().missing.len(), 6);
-        for name in CA_FILES {
-            machine.write(&format!("/etc/kubernetes/pki/{name}"), certificate(&[]));
-        }
-        let whole = look(&machine.paths).unwrap();
-        assert!(whole.missing.is_empty());
-        assert_eq!(
-            Vec::from_iter(whole.ca_not_after.keys()),
-            ["pki/ca.crt", "pki/etcd/ca.crt", "pki/front-proxy-ca.crt"]
-        );
-        let digest = whole.authority.unwrap();
-        machine.write("/etc/kubernetes/pki/sa.pub", certificate(&[]));
-        let other = look(&machine.paths).unwrap().authority.unwrap();
-        assert_ne!(digest, other, "another key is another authority");
-        machine.write("/etc/kubernetes/pki/ca.crt", "not PEM");
-        let damaged = look(&machine.paths).unwrap();
-        assert_eq!(
-            (damaged.authority, damaged.missing),
-            (None, ["pki/ca.crt".to_owned()].into())
-        );
-    }
-
-    #[test]
-    fn a_key_may_come_before_or_after_its_certificate() {
-        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
-        let alone = certificate(&["cp-1"]);
-        let read = |text: &str| parse_certificate(Path::new("x.pem"), text.as_bytes());
-        for text in [
-            format!("{alone}{key}"),
-            format!("{key}{alone}"),
-            format!("subject=CN = cp-1\n{alone}").replace('\n', "\r\n"),
-        ] {
-            assert_eq!(read(&text).unwrap(), read(&alone).unwrap());
-        }
-        assert!(read(&key).is_err());
-    }
-
-    #[test]
-    fn certificates_know_their_issuer() {
-        let authority = || {
-            let key = rcgen::KeyPair::generate().unwrap();
-            let mut params = rcgen::CertificateParams::default();
-            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-            let pem = params.self_signed(&key).unwrap().pem();
-            (pem, rcgen::Issuer::new(params, key))
-        };
-        let ((ours, issuer), (other, _)) = (authority(), authority());
-        let key = rcgen::KeyPair::generate().unwrap();
-        let mut params = rcgen::CertificateParams::default();
-        params.use_authority_key_identifier_extension = true;
-        let leaf = params.signed_by(&key, &issuer).unwrap().pem();
-        let path = Path::new("x.crt");
-        let by = |ca: &str| issued_by((path, leaf.as_bytes()), (path, ca.as_bytes())).unwrap();
-        assert!(by(&ours) && !by(&other));
-        assert!(by(&certificate(&[])), "one that does not say who it is");
-    }
-
-    #[test]
-    fn leaves_with_their_names_and_kubeconfigs_with_their_servers() {
-        let machine = testing::machine();
-        machine.write(
-            "/etc/kubernetes/pki/apiserver.crt",
-            certificate(&["api.demo.internal", "10.0.0.1"]),
-        );
-        machine.write("/etc/kubernetes/pki/apiserver.key", certificate(&[]));
-        let data = base64::engine::general_purpose::STANDARD.encode(certificate(&["x"]));
-        machine.write(
-            "/etc/kubernetes/admin.conf",
-            kubeconfig(
-                "https://api:6443",
-                &format!("client-certificate-data: {data}\n    client-key: admin.key"),
-            ),
-        );
-        machine.write("/var/lib/kubelet/pki/current.pem", certificate(&["y"]));
-        machine.write(
-            "/etc/kubernetes/kubelet.conf",
-            kubeconfig(
-                "https://10.0.0.1:6443",
-                "client-certificate: /var/lib/kubelet/pki/current.pem",
-            ),
-        );
-        let seen = look(&machine.paths).unwrap();
-        let names: Vec<_> = seen.certificates.keys().map(String::as_str).collect();
-        assert_eq!(names, ["admin.conf", "kubelet.conf", "pki/apiserver.crt"]);
-        let serving = &seen.certificates["pki/apiserver.crt"];
-        assert_eq!(
-            serving.sans,
-            ["10.0.0.1", "api.demo.internal"].map(str::to_owned).into()
-        );
-        assert!(serving.not_after > 0);
-        let servers = kubeconfigs(&machine.paths).unwrap();
-        assert_eq!(servers["admin.conf"], "https://api:6443");
-        assert_eq!(servers["kubelet.conf"], "https://10.0.0.1:6443");
-        for text in ["a: [", "", "\0\0"] {
-            machine.write("/etc/kubernetes/admin.conf", text);
-            assert!(
-                !kubeconfigs(&machine.paths)
-                    .unwrap()
-                    .contains_key("admin.conf")
-            );
-        }
-    }
-}
+mod tests;

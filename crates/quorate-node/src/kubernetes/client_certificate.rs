@@ -1,12 +1,18 @@
-//! Signs the certificate of a client of the API server with the cluster's CA. Start at [`sign`].
+//! Signs the certificates of the API server's clients and of kubelets with the cluster's CA. Start at [`sign`] and [`for_kubelet`].
 
-use quorate_plan::control_plane::certificates::{ClientCertificate, ClientRequest};
-use quorate_tls::to_pem;
+use std::net::IpAddr;
+
+use quorate_plan::{
+    control_plane::certificates::{ClientCertificate, ClientRequest},
+    kubeadm::Peer,
+};
+use quorate_tls::{NewKey, to_pem};
 use ring::rand::{self, SystemRandom};
-use yasna::{DERWriter, Tag, construct_der, tags::TAG_UTCTIME};
+use x509_parser::extensions::ParsedExtension;
+use yasna::{DERWriter, Tag, construct_der};
 use zeroize::Zeroizing;
 
-use super::x509::{Signer, oid};
+use super::x509::{Signer, oid, signing_key, time};
 use crate::{
     system::{durable, paths::Paths},
     utc,
@@ -20,16 +26,37 @@ const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 const EC_PUBLIC_KEY: &[u64] = &[1, 2, 840, 10_045, 2, 1];
 const CURVE_P256: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
 const EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37];
+const ALTERNATIVE_NAMES: &[u64] = &[2, 5, 29, 17];
+const AUTHORITY_KEY: &[u64] = &[2, 5, 29, 35];
+const SERVER_AUTH: &[u64] = &[1, 3, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u64] = &[1, 3, 6, 1, 5, 5, 7, 3, 2];
 
 /// `None`: this host has no usable key of the CA, or no valid certificate for that key.
 pub(crate) fn sign(paths: &Paths, request: &ClientRequest) -> Option<ClientCertificate> {
+    sign_for(paths, request, None)
+}
+
+/// A serving certificate for the kubelet of a node, and its new key, as PEM. It is valid for a year, as those of kubeadm are. `None`: as for [`sign`].
+pub(crate) fn for_kubelet(paths: &Paths, node: &Peer) -> Option<Zeroizing<Vec<u8>>> {
+    let key = NewKey::generate()?;
+    let request = ClientRequest {
+        user: format!("system:node:{}", node.name),
+        groups: vec!["system:nodes".to_owned()],
+        valid_s: 365 * 86_400,
+        public_key: key.public.clone(),
+    };
+    let signed = sign_for(paths, &request, Some(node))?;
+    Some(Zeroizing::new([signed.pem.as_bytes(), &key.pem].concat()))
+}
+
+/// With `server`, the certificate is only valid for a server with that name and address.
+fn sign_for(
+    paths: &Paths,
+    request: &ClientRequest,
+    server: Option<&Peer>,
+) -> Option<ClientCertificate> {
     let read = |name| Some(Zeroizing::new(durable::read(&paths.pki(name)).ok()??));
-    let ca_key = quorate_tls::private_key(&read("ca.key")?)?;
-    let ca_key = quorate_tls::provider()
-        .key_provider
-        .load_private_key(ca_key)
-        .ok()?;
+    let ca_key = signing_key(&read("ca.key")?)?;
     // The file has several CAs while its owner replaces one.
     let trusted = Vec::from_iter(quorate_tls::certificates(&read("ca.crt")?).map_while(|der| der));
     let ca_public_key = ca_key.public_key()?;
@@ -40,9 +67,19 @@ pub(crate) fn sign(paths: &Paths, request: &ClientRequest) -> Option<ClientCerti
         .max_by_key(|ca| ca.validity().not_after.timestamp())?;
     let now_s = utc::now();
     let ca_not_after_s = u64::try_from(ca.validity().not_after.timestamp()).ok();
-    let not_after_s = ca_not_after_s
-        .filter(|at_s| *at_s > now_s)?
-        .min(now_s.saturating_add(request.valid_s));
+    let ca_not_after_s = ca_not_after_s.filter(|at_s| *at_s > now_s)?;
+    let not_after_s = match (server, now_s.saturating_add(request.valid_s)) {
+        // It outlasts the re-signing of the CA.
+        (Some(_), wanted_s) => wanted_s,
+        (None, wanted_s) => wanted_s.min(ca_not_after_s),
+    };
+    let key_id = ca
+        .extensions()
+        .iter()
+        .find_map(|one| match one.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0),
+            _ => None,
+        });
 
     let signer = Signer::of(&*ca_key)?;
     let serial = u64::from_be_bytes(rand::generate(&SystemRandom::new()).ok()?.expose()) | 1;
@@ -60,7 +97,8 @@ pub(crate) fn sign(paths: &Paths, request: &ClientRequest) -> Option<ClientCerti
             });
             subject(out.next(), request);
             public_key(out.next(), &request.public_key);
-            out.next().write_tagged(Tag::context(3), for_clients);
+            out.next()
+                .write_tagged(Tag::context(3), |out| extensions(out, server, key_id));
         });
     });
     Some(ClientCertificate {
@@ -71,19 +109,6 @@ pub(crate) fn sign(paths: &Paths, request: &ClientRequest) -> Option<ClientCerti
             .collect(),
         not_after_s,
     })
-}
-
-/// Writes `YYMMDDHHMMSSZ`, or the same with the century from 2050 on.
-fn time(out: DERWriter<'_>, at_s: u64) {
-    let digits: String = utc::stamp(at_s)
-        .chars()
-        .filter(char::is_ascii_digit)
-        .collect();
-    let (tag, digits) = match digits.as_str() < "2050" {
-        true => (TAG_UTCTIME, &digits[2..]),
-        false => (yasna::tags::TAG_GENERALIZEDTIME, digits.as_str()),
-    };
-    out.write_tagged_implicit(tag, |out| out.write_bytes(format!("{digits}Z").as_bytes()));
 }
 
 fn subject(out: DERWriter<'_>, request: &ClientRequest) {
@@ -110,21 +135,47 @@ fn public_key(out: DERWriter<'_>, point: &[u8]) {
     });
 }
 
-fn for_clients(out: DERWriter<'_>) {
-    let usages = construct_der(|out| out.write_sequence(|out| oid(out.next(), CLIENT_AUTH)));
+fn extensions(out: DERWriter<'_>, server: Option<&Peer>, ca_key_id: Option<&[u8]>) {
+    let usage = server.map_or(CLIENT_AUTH, |_| SERVER_AUTH);
+    let usage = construct_der(|out| out.write_sequence(|out| oid(out.next(), usage)));
+    let tagged = |parts: &[(u64, &[u8])]| {
+        construct_der(|out| {
+            out.write_sequence(|out| {
+                for (tag, bytes) in parts {
+                    out.next()
+                        .write_tagged_implicit(Tag::context(*tag), |out| out.write_bytes(bytes));
+                }
+            });
+        })
+    };
+    let names = server.map(|Peer { name, address }| {
+        let address = match address {
+            IpAddr::V4(address) => address.octets().to_vec(),
+            IpAddr::V6(address) => address.octets().to_vec(),
+        };
+        tagged(&[(2, name.as_str().as_bytes()), (7, &address)])
+    });
+    let all = [
+        (EXTENDED_KEY_USAGE, Some(usage)),
+        (ALTERNATIVE_NAMES, names),
+        (AUTHORITY_KEY, ca_key_id.map(|id| tagged(&[(0, id)]))),
+    ];
     out.write_sequence(|out| {
-        out.next().write_sequence(|out| {
-            oid(out.next(), EXTENDED_KEY_USAGE);
-            out.next().write_bytes(&usages);
-        });
+        for (id, value) in all
+            .iter()
+            .filter_map(|(id, value)| Some((id, value.as_ref()?)))
+        {
+            out.next().write_sequence(|out| {
+                oid(out.next(), id);
+                out.next().write_bytes(value);
+            });
+        }
     });
 }
 
 #[cfg(test)]
 mod tests {
     use std::process::Command;
-
-    use quorate_tls::NewKey;
 
     use super::*;
     use crate::testing;
@@ -169,5 +220,18 @@ mod tests {
             openssl("x509 -noout -subject -nameopt utf8,sep_comma_plus -in user.crt"),
             "subject=O=ops,O=dev,CN=zoë\n"
         );
+
+        let node = Peer {
+            name: "w-1".parse().unwrap(),
+            address: "10.0.0.7".parse().unwrap(),
+        };
+        machine.write(
+            "/etc/kubernetes/pki/node.pem",
+            for_kubelet(paths, &node).unwrap().as_slice(),
+        );
+        openssl(
+            "verify -purpose sslserver -verify_ip 10.0.0.7 -verify_hostname w-1 -CAfile ca.crt node.pem",
+        );
+        assert!(openssl("x509 -noout -purpose -in node.pem").contains("SSL client : No"));
     }
 }

@@ -2,9 +2,11 @@
 
 pub(crate) mod client_certificate;
 pub(crate) mod clients;
+pub(crate) mod encryption;
 pub(crate) mod kubeadm;
 pub(crate) mod manifest;
 pub(crate) mod overload;
+pub(crate) mod resign;
 pub(crate) mod servers;
 pub(crate) mod settings;
 pub(crate) mod super_user;

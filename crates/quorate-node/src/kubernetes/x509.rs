@@ -1,7 +1,11 @@
 //! Signs X.509 structures with the keys that kubeadm creates. Start at [`Signer`].
 
+use std::sync::Arc;
+
 use rustls::{SignatureScheme, sign::SigningKey};
-use yasna::{DERWriter, construct_der, models::ObjectIdentifier};
+use yasna::{DERWriter, construct_der, models::ObjectIdentifier, tags::TAG_UTCTIME};
+
+use crate::utc;
 
 /// The signature algorithm for each kind of key.
 const ALGORITHMS: [(SignatureScheme, &[u64]); 4] = [
@@ -61,4 +65,26 @@ impl Signer {
 
 pub(crate) fn oid(out: DERWriter<'_>, parts: &[u64]) {
     out.write_oid(&ObjectIdentifier::from_slice(parts));
+}
+
+/// Writes `YYMMDDHHMMSSZ`, or the same with the century from 2050 on.
+pub(crate) fn time(out: DERWriter<'_>, at_s: u64) {
+    let digits: String = utc::stamp(at_s)
+        .chars()
+        .filter(char::is_ascii_digit)
+        .collect();
+    let (tag, digits) = match digits.as_str() < "2050" {
+        true => (TAG_UTCTIME, &digits[2..]),
+        false => (yasna::tags::TAG_GENERALIZEDTIME, digits.as_str()),
+    };
+    out.write_tagged_implicit(tag, |out| out.write_bytes(format!("{digits}Z").as_bytes()));
+}
+
+/// `None`: the text has no key that can sign.
+pub(crate) fn signing_key(pem: &[u8]) -> Option<Arc<dyn SigningKey>> {
+    let key = quorate_tls::private_key(pem)?;
+    quorate_tls::provider()
+        .key_provider
+        .load_private_key(key)
+        .ok()
 }

@@ -3,18 +3,19 @@
 use std::time::{Duration, Instant};
 
 use quorate_kube::Client;
-use quorate_plan::{Sealed, SecretTransfer, guard::admit::Recipient};
+use quorate_plan::{Sealed, SecretTransfer, control_plane::encryption, guard::admit::Recipient};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use crate::{
+    ensure::kubelet_serving,
     error::ActionError,
     facts,
     kubernetes::{
         clients,
         token::{self, Token},
     },
-    seal::{CA_FILES, CaSet, ClusterCa, JoinToken, SealedUrls, seal},
+    seal::{CA_FILES, CaSet, ClusterCa, EncryptionKeys, JoinToken, SealedUrls, seal},
     system::{
         durable::{self, FileError},
         paths::Paths,
@@ -59,6 +60,13 @@ pub(crate) async fn give(
             seal(&ClusterCa { pem }, to)?
         }
         SecretTransfer::JoinToken { .. } => seal(&join_token(paths).await?, to)?,
+        SecretTransfer::EncryptionKeys { .. } => {
+            let text = Zeroizing::new(needed(paths, encryption::FILE)?);
+            seal(&EncryptionKeys(text), to)?
+        }
+        SecretTransfer::KubeletCertificate { from, node } => {
+            seal(&kubelet_serving::sign(paths, from, node)?, to)?
+        }
         SecretTransfer::AlertUrls { .. } => {
             let json = Zeroizing::new(clients::needed(paths.state(facts::monitor::URLS))?);
             seal(&SealedUrls { json }, to)?

@@ -116,7 +116,7 @@ problems! {
         command "quorate replace NODE",
         [OUTAGE];
     CaExpired = "ca-expired", stays, "a CA has expired",
-        manual "Quorate does not renew CAs: follow \"Manual Rotation of CA Certificates\" in Kubernetes' documentation, and then take a backup",
+        command "quorate certs renew --ca",
         [OUTAGE, &[KubeletFails, ProblemKind::CertificateExpired]];
     CertificateExpired = "certificate-expired", may_pass, "a certificate has expired",
         command "quorate certs renew",
@@ -296,7 +296,7 @@ problems! {
         command "quorate apply",
         [];
     CaExpires = "ca-expires", stays, "a CA expires within 30 days",
-        manual "Quorate does not renew CAs: follow \"Manual Rotation of CA Certificates\" in Kubernetes' documentation, and then take a backup",
+        command "quorate certs renew --ca",
         [];
     CertificateExpires = "certificate-expires", may_pass, "a certificate expires within 30 days",
         command "quorate certs renew",

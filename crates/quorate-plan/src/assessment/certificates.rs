@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Problem, ProblemKind};
 use crate::{
     Intent, NodeName, Observation,
-    control_plane::certificates::{KUBERNETES, RENEWABLE, SERVING},
+    control_plane::certificates::{KUBELET_SERVING, KUBERNETES, RENEWABLE, SERVING},
 };
 
 /// A certificate that is valid for fewer days is a problem. kubeadm issues leaf certificates for a year.
@@ -29,7 +29,7 @@ pub struct Expiry {
     pub days_left: i64,
     /// The node that has the certificate.
     pub node: NodeName,
-    /// Path below `/etc/kubernetes`.
+    /// Path below `/etc/kubernetes`, or an absolute one.
     pub file: String,
     /// The API server serves this certificate instead of the one in the file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -113,7 +113,15 @@ impl<'a> CaExpiry<'a> {
             let facts = seen.host(node).ok()?;
             let now_s = (facts.machine.get().ok()?.clock_ms / 1000).cast_signed();
             let cas = facts.pki.get().ok()?.ca_not_after.iter();
-            Some(cas.map(move |(file, at_s)| ((at_s - now_s).div_euclid(86_400), file.as_str())))
+            let cas = cas.map(|(file, at_s)| (file.as_str(), *at_s));
+            // A running etcd keeps the CA with which it has started.
+            let loaded = facts
+                .maintenance
+                .get()
+                .ok()
+                .and_then(|own| own.unloaded.etcd_ca_not_after);
+            let cas = cas.chain(loaded.map(|at_s| ("the running etcd", at_s)));
+            Some(cas.map(move |(file, at_s)| ((at_s - now_s).div_euclid(86_400), file)))
         };
         let all = BTreeSet::from_iter(nodes.into_iter().filter_map(on).flatten());
         let days_left = all.first()?.0;
@@ -147,7 +155,13 @@ impl<'a> CaExpiry<'a> {
         let next = ProblemKind::CaExpires.next();
         (PROBLEM_DAYS..CA_NOTICE_DAYS)
             .contains(&self.days_left)
-            .then(|| format!("{}; {}", self.sentence(), next.text()))
+            .then(|| {
+                format!(
+                    "{}; `{}` re-signs with the same keys",
+                    self.sentence(),
+                    next.text()
+                )
+            })
     }
 }
 
@@ -175,7 +189,15 @@ pub(super) fn on(node: &NodeName, seen: &Observation) -> Option<Expiry> {
     };
     let api = seen.api.get(node).and_then(|api| api.get().ok()?.as_ref());
     let served = api.and_then(|api| Some(expiry(SERVING, api.served_not_after?, true)));
-    let files = pki.certificates.iter();
+    let files = pki
+        .certificates
+        .iter()
+        .map(|(file, certificate)| (file.as_str(), certificate));
+    let files = files.chain(
+        pki.kubelet_serving
+            .as_deref()
+            .map(|own| (KUBELET_SERVING, own)),
+    );
     let files = files.map(|(file, certificate)| expiry(file, certificate.not_after, false));
     files.chain(served).min()
 }

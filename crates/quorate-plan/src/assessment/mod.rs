@@ -143,7 +143,7 @@ pub fn assess(intent: &Intent, seen: &Observation) -> Assessment {
     judge
         .problems
         .extend(expiries.iter().filter_map(Expiry::problem));
-    let cas = certificates::CaExpiry::first_on(intent.spec.control_plane.keys(), seen);
+    let cas = certificates::CaExpiry::first_on(intent.spec.machines().map(|(node, ..)| node), seen);
     judge
         .problems
         .extend(cas.and_then(|first| first.problem("cluster")));

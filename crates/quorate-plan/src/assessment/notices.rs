@@ -95,7 +95,7 @@ pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
                 .to_owned(),
         });
     }
-    let cas = super::certificates::CaExpiry::first_on(spec.control_plane.keys(), seen);
+    let cas = super::certificates::CaExpiry::first_on(spec.machines().map(|(node, ..)| node), seen);
     found.extend(cas.and_then(|first| first.notice()).map(|what| Notice {
         on: "cluster".to_owned(),
         code: NoticeKind::CaExpires,

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, fmt};
 
 use crate::{
-    Goal, HostState, Missing, NodeName, Observation, Spec, primitives::version::Version, spec::Cni,
-    state,
+    Goal, HostState, Missing, NodeName, Observation, Spec, derived::encryption::State,
+    primitives::version::Version, spec::Cni, state,
 };
 
 /// A change that `upgrade` or `tune` would make.
@@ -28,6 +28,10 @@ pub enum Pending {
     Timers,
     /// The addresses that Flannel is bound to.
     FlannelAddresses,
+    /// Encryption at rest, which the file turns on.
+    Encryption,
+    /// The rest of a change of the encryption key.
+    KeyChange,
 }
 
 impl Pending {
@@ -45,6 +49,8 @@ impl Pending {
                 let parts = Vec::from_iter(parts.iter().map(String::as_str)).join(", ");
                 format!("the cluster file has other settings for {parts} on {nodes}")
             }
+            Self::Encryption => "the cluster file asks for encrypted Secrets".to_owned(),
+            Self::KeyChange => "the change of the encryption key is unfinished".to_owned(),
             Self::Timers => "the cluster file asks for other timers".to_owned(),
             Self::FlannelAddresses => {
                 "Flannel is not bound to the addresses of the cluster file".to_owned()
@@ -58,6 +64,8 @@ impl fmt::Display for Pending {
         let next = match self {
             Self::Version { .. } => "`quorate upgrade` installs it",
             Self::Settings { .. } | Self::Timers => "`quorate tune` applies them",
+            Self::Encryption => "`quorate tune` encrypts them",
+            Self::KeyChange => "`quorate encryption rotate` finishes it",
             Self::FlannelAddresses => "`quorate tune` restarts it with them",
         };
         write!(f, "{}: {next}", self.what())
@@ -75,10 +83,24 @@ pub fn all(spec: &Spec, seen: &Observation) -> Vec<Pending> {
 /// What `tune` would change.
 pub fn of_tune(spec: &Spec, seen: &Observation) -> Vec<Pending> {
     let timers = timers(spec, seen).ok().flatten();
-    [settings(spec, seen), timers, flannel(spec, seen)]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        settings(spec, seen),
+        timers,
+        flannel(spec, seen),
+        encryption(spec, seen),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+/// Whether `tune` would turn encryption on, or finish the change of its key.
+pub fn encryption(spec: &Spec, seen: &Observation) -> Option<Pending> {
+    match State::of(spec, seen).ok()? {
+        State::Off if spec.settings.encrypts => Some(Pending::Encryption),
+        State::Unfinished(_) => Some(Pending::KeyChange),
+        State::Off | State::On(_) | State::Owner | State::Kms | State::Differs(_) => None,
+    }
 }
 
 /// Whether `tune` would correct Flannel's addresses.

@@ -23,7 +23,8 @@ pub const KUBERNETES: Ca = Ca {
     key: "pki/ca.key",
 };
 
-pub(crate) const ETCD: Ca = Ca {
+/// The CA of etcd and its clients.
+pub const ETCD: Ca = Ca {
     name: "etcd",
     certificate: "pki/etcd/ca.crt",
     key: "pki/etcd/ca.key",
@@ -55,6 +56,9 @@ pub const RENEWABLE: [(&str, Ca); 11] = [
 
 /// The kubelet's kubeconfig, below `/etc/kubernetes`.
 pub const KUBELET: &str = "kubelet.conf";
+
+/// The kubelet's serving certificate. The kubelet signs it itself if the file is missing.
+pub const KUBELET_SERVING: &str = "/var/lib/kubelet/pki/kubelet.crt";
 
 /// The files whose certificates an external CA may have to sign. A new host of a restore also needs the kubelet's first one.
 pub fn signable() -> impl Iterator<Item = (&'static str, Ca)> {

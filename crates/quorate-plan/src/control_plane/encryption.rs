@@ -1,8 +1,15 @@
 //! Which keys an API server encrypts and decrypts objects with. Keys appear only as fingerprints.
 
+mod passes;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+
+pub use passes::{FIRST_KEY, Pass, key_name, own_key};
+
+/// The name of the configuration that Quorate manages. It is in the folder of the certificates, which every API server mounts.
+pub const FILE: &str = "quorate-encryption.yaml";
 
 /// The API server's flag for its EncryptionConfiguration.
 pub const FLAG: &str = "encryption-provider-config";
@@ -28,9 +35,30 @@ pub struct Rule {
     pub keys: Vec<String>,
 }
 
+/// Whether this is the path of the configuration that Quorate manages.
+pub fn is_managed(path: &str) -> bool {
+    path.rsplit('/').next() == Some(FILE)
+}
+
 impl Encryption {
+    /// Whether Quorate manages this configuration.
+    pub fn is_managed(&self) -> bool {
+        is_managed(&self.file)
+    }
+
+    /// Whether a key management service has one of its keys.
+    pub fn has_kms(&self) -> bool {
+        self.all_keys().any(|key| key.starts_with("kms:"))
+    }
+
+    /// The keys of all rules.
+    pub fn all_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.rules.iter().flat_map(|rule| &rule.keys);
+        keys.map(String::as_str)
+    }
+
     /// The keys of a resource, from the most specific rules that cover it. Never empty.
-    fn keys(&self, resource: &str) -> Vec<&str> {
+    pub fn keys(&self, resource: &str) -> Vec<&str> {
         let group = resource.split_once('.').map_or("", |(_, group)| group);
         let of = |name: &str| -> Vec<&str> {
             let rules = self
@@ -79,11 +107,11 @@ impl Encryption {
 mod tests {
     use super::*;
 
-    fn of(text: &str) -> Encryption {
+    pub(super) fn of(text: &str) -> Encryption {
         let list = |text: &str| text.split(',').map(str::to_owned).collect();
         let rules = text.split(' ').filter_map(|rule| rule.split_once('='));
         Encryption {
-            file: String::new(),
+            file: FILE.to_owned(),
             rules: rules
                 .map(|(resources, keys)| Rule {
                     resources: list(resources),

@@ -92,6 +92,12 @@ impl Manifest {
         }
     }
 
+    /// The path of its encryption configuration, if Quorate manages that.
+    pub fn managed_encryption(&self) -> Option<&str> {
+        let path = self.flag(encryption::FLAG);
+        path.filter(|path| encryption::is_managed(path))
+    }
+
     /// The value of `--name=`. If the flag is repeated, the last one counts.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.flags.iter().rev().find_map(|flag| {

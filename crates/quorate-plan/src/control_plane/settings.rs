@@ -45,6 +45,15 @@ pub struct SettingsSpec {
     pub sources: BTreeMap<String, Option<String>>,
     /// Additional names in the API server's certificate.
     pub sans: BTreeSet<String>,
+    /// Secrets are encrypted at rest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypts: bool,
+    /// The cluster's CA signs the kubelets' serving certificates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub signs_kubelets: bool,
+    /// The hosts' files have the modes and owners of the CIS benchmark. Its arguments are among `components`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hardens: bool,
 }
 
 impl SettingsSpec {

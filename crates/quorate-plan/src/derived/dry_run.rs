@@ -16,7 +16,7 @@ pub use crate::observation::DryRun;
 use crate::{
     NodeName, Observation,
     backup::BackupDescription,
-    control_plane::{inheritance, manifest::SYSTEM_MOUNTS},
+    control_plane::{encryption, inheritance, manifest::SYSTEM_MOUNTS, settings::API_SERVER},
     observation::{HostFacts, Kubelet, Manifest},
     primitives::{proxies, seen::Missing},
 };
@@ -193,6 +193,22 @@ pub(crate) fn compare_with_backup(
         .values()
         .find_map(|manifest| manifest.encryption.as_ref());
     found.retain(|one| encryption.is_none_or(|own| one.what != format!("file {}", own.file)));
+    // Quorate's configuration takes the place of whatever the backup has.
+    if let Some(path) = manifests
+        .get(API_SERVER)
+        .and_then(Manifest::managed_encryption)
+    {
+        let saved = backup
+            .manifests
+            .get(API_SERVER)
+            .and_then(Manifest::encryption_at_rest);
+        let replaced = [
+            format!("--{}", encryption::FLAG),
+            format!("file {path}"),
+            format!("file {}", saved.unwrap_or_default().file),
+        ];
+        found.retain(|one| !replaced.contains(&one.what));
+    }
     // Earlier backups lack the digests of files in kubeadm's folder of certificates. The flag that names one is compared.
     found.retain(|one| {
         !(one.what.starts_with("file ") && one.control_plane_nodes.contains(NOTHING))

@@ -2,8 +2,10 @@
 
 pub mod bypass;
 pub mod calico;
+pub mod cas;
 pub mod dry_run;
 pub mod edited;
+pub mod encryption;
 pub mod health;
 pub mod next_boot;
 pub mod peer_links;

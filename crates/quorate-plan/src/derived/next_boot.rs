@@ -6,6 +6,7 @@ use super::peer_manifests::{Common, pod_at};
 use crate::{
     Missing, NodeName, Observation, Quorum, Spec,
     control_plane::certificates::{ETCD, FRONT_PROXY, KUBERNETES},
+    control_plane::encryption,
     observation::{BrokenFile, FileFault, FileKind, HostFacts},
 };
 
@@ -35,7 +36,7 @@ impl fmt::Display for Fault<'_> {
 pub(crate) enum Source {
     /// The host derives it from its CAs and the cluster's settings.
     Derived,
-    /// The CA set of another control-plane node.
+    /// The CA set or the encryption keys of another control-plane node.
     Peer,
     /// A new certificate for the kubelet.
     KubeletCredentials,
@@ -237,11 +238,20 @@ pub(crate) fn lacks(facts: &HostFacts, kind: FileKind) -> bool {
 
 /// Whether the kubelet's certificate has expired, by the host's own clock. The kubelet cannot renew it then.
 pub(crate) fn has_expired_kubelet(facts: &HostFacts) -> bool {
-    let (Ok(pki), Ok(machine)) = (facts.pki.get(), facts.machine.get()) else {
+    kubelet_expires_within(facts, 0)
+}
+
+/// Whether it expires within the month in which `status` reports it.
+pub(crate) fn has_expiring_kubelet(facts: &HostFacts) -> bool {
+    kubelet_expires_within(facts, 31)
+}
+
+fn kubelet_expires_within(facts: &HostFacts, days: i64) -> bool {
+    let (Ok(pki), Ok(now_s)) = (facts.pki.get(), super::cas::now_s(facts)) else {
         return false;
     };
     let certificate = pki.certificates.get("kubelet.conf");
-    certificate.is_some_and(|one| one.not_after <= (machine.clock_ms / 1000).cast_signed())
+    certificate.is_some_and(|one| one.not_after <= now_s + days * 86_400)
 }
 
 /// Whether this control-plane node has the key of the CA that issues the certificates of kubelets.
@@ -326,6 +336,13 @@ impl Fault<'_> {
                 Source::Rejoin
             }
             FileKind::Authority if has_authority() => Source::Peer,
+            FileKind::Other
+                if encryption::is_managed(path)
+                    && fault != FileFault::Invalid
+                    && super::encryption::source(seen, spec.control_plane.keys()).is_some() =>
+            {
+                Source::Peer
+            }
             // The names for another tool's certificates are in the cluster.
             FileKind::Issued if has_authority() && (is_installed(facts) || seen.api().is_ok()) => {
                 Source::Derived

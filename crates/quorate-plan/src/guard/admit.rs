@@ -103,6 +103,9 @@ pub fn admit(request: Request, fencing: &Fencing, seen: &Observation) -> Result<
     if let HostState::Backend(state::Backend { backend, .. }) = &request.ensure {
         serves(seen, backend)?;
     }
+    if let HostState::EncryptionPass(step) = &request.ensure {
+        super::encryption::may_pass(seen, step)?;
+    }
     Ok(Admitted {
         ensure: request.ensure,
         sealed: request.sealed,

@@ -3,6 +3,7 @@
 
 pub mod admit;
 mod bootstrap;
+mod encryption;
 mod member;
 pub(crate) mod peer_observations;
 mod remaining;

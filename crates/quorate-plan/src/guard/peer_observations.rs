@@ -71,6 +71,10 @@ fn is_its_own_matter(ensure: &HostState) -> bool {
         ensure,
         HostState::Prepared(_)
             | HostState::Bundle(_)
+            | HostState::CasRenewed(_)
+            | HostState::CasLoaded(_)
+            | HostState::Hardened(_)
+            | HostState::KubeletServing(_)
             | HostState::Components(_)
             | HostState::Images(state::Images { of: None, .. })
             | HostState::LoadBalancer(_)

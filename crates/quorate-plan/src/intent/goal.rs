@@ -68,6 +68,17 @@ pub enum Goal {
         /// Certificates of an external CA, by node and file. If there are any, they are installed instead, whenever the current ones expire.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         signed: BTreeMap<NodeName, BTreeMap<String, SignedCertificate>>,
+        /// Whether the CAs are re-signed first.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        cas: bool,
+    },
+    /// All objects are encrypted with one key, and the API servers have no other. [`Goal::encrypt`] creates this.
+    #[serde(rename_all = "camelCase")]
+    Encrypt {
+        /// The name of the key.
+        key: String,
+        /// Whether a configuration that the cluster's owner has written is replaced.
+        takes_over: bool,
     },
     /// Nodes are rebooted, one after the other. [`Goal::reboot`] creates this, because it looks up the boot IDs.
     Reboot {
@@ -184,6 +195,7 @@ impl Goal {
             Self::RetireOldAddress { .. }           => (OldAddress,    false, false, false, true),
             Self::KeepOldAddress                    => (Plain,         false, false, false, true),
             Self::RenewCertificates { .. }          => (Plain,         false, false, true,  true),
+            Self::Encrypt { .. }                    => (Plain,         false, true,  false, false),
             Self::Reboot { .. }                     => (InTurns,       true,  false, false, true),
             Self::Maintain { .. }                   => (InTurns,       true,  false, false, true),
             Self::Defragment { .. }                 => (Plain,         false, true,  false, true),
@@ -269,12 +281,21 @@ impl fmt::Display for Goal {
                     .try_for_each(|node| write!(f, " --pause-after {node}"))?;
                 write_parallel(f, *parallel)
             }
+            Self::Encrypt {
+                takes_over: true, ..
+            } => f.write_str("encryption rotate --take-over"),
+            Self::Encrypt { .. } => f.write_str("encryption rotate"),
             Self::RenewCertificates {
                 nodes,
                 within_days,
                 signed,
+                cas,
             } => {
-                f.write_str("certs renew")?;
+                f.write_str(if *cas {
+                    "certs renew --ca"
+                } else {
+                    "certs renew"
+                })?;
                 for node in nodes {
                     write!(f, " {node}")?;
                 }

@@ -78,6 +78,7 @@ impl FileKind {
         let is_in = |folder: &str| path.starts_with(folder);
         match name {
             "etcd.yaml" => Self::EtcdManifest,
+            crate::control_plane::encryption::FILE => Self::Other,
             "kubelet.conf" => Self::KubeletCredentials,
             "20-quorate-guard.conf" => Self::Guard,
             "ca.crt" | "ca.key" | "front-proxy-ca.crt" | "front-proxy-ca.key" | "sa.key"

@@ -50,6 +50,46 @@ pub struct Maintenance {
     /// The ports at which it shares the components' metrics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_metrics: Option<Box<super::SharedMetrics>>,
+    /// What has to restart to read new keys or CAs.
+    #[serde(default, skip_serializing_if = "Unloaded::is_empty")]
+    pub unloaded: Unloaded,
+    /// The unfinished change of the encryption key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_change: Option<KeyChange>,
+    /// Its files have the modes and owners of `hardening`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hardened: bool,
+}
+
+/// The readers of files that have changed. A host records them before it changes a file, and forgets each one after its restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Unloaded {
+    /// Static pods by name, `kubelet`, and [`Self::ADDONS`].
+    pub readers: BTreeSet<String>,
+    /// When the CA expires with which etcd has started, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_ca_not_after: Option<i64>,
+}
+
+impl Unloaded {
+    /// Stands for `cluster-info` and the pods of the add-ons.
+    pub const ADDONS: &str = "add-ons";
+
+    /// Whether nothing has to restart.
+    pub fn is_empty(&self) -> bool {
+        self.readers.is_empty()
+    }
+}
+
+/// A host's part in the change to an encryption key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KeyChange {
+    /// The name of that key.
+    pub key: String,
+    /// This host has seen in etcd that no object needs another key.
+    pub is_rewritten: bool,
 }
 
 impl Maintenance {

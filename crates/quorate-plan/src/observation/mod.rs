@@ -67,7 +67,9 @@ pub use endpoint::{EndpointAnswer, EndpointView, HostsLine};
 pub use etcd_data::{EtcdData, MemberMark};
 pub use infra::{InfraView, MachineKind, Power, Target};
 pub use kubelet::{Arguments, Kubelet};
-pub use maintenance::{Compatibility, Maintenance, UpgradePart, UpgradeRecord};
+pub use maintenance::{
+    Compatibility, KeyChange, Maintenance, Unloaded, UpgradePart, UpgradeRecord,
+};
 pub use manifest_fault::ManifestFault;
 pub use monitor::{Monitor, MonitorSettings, Receiver, SharedMetrics};
 pub use objects::Owner;

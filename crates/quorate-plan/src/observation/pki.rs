@@ -4,19 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::control_plane::encryption::Encryption;
+
 /// Certificates and keys of a control-plane node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pki {
-    /// Digest of the public halves of the CA set (cluster, front proxy, etcd, service accounts), if the set and its private keys are complete.
+    /// Digest of the public keys of the CA set (cluster, front proxy, etcd, service accounts), if the set and its private keys are complete.
     /// `None`: the host has no complete set.
     pub authority: Option<String>,
-    /// Digests of the public files of that set, by their names in `pki`. `sa.key` has one too, which is that of its public half.
+    /// Digests of the public keys in the files of that set, by their names in `pki`. `sa.key` has one too, which is that of its public half.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub trusted: BTreeMap<String, String>,
     /// Missing files of the CA set, if others are there.
     pub missing: BTreeSet<String>,
-    /// SHA-256 of the cluster CA's certificate in DER, hex, also on workers (`/etc/kubernetes/pki/ca.crt`).
+    /// SHA-256 of the cluster CA's public key, hex, also on workers (`/etc/kubernetes/pki/ca.crt`). It stays the same when the CA is re-signed.
     pub cluster_ca: Option<String>,
     /// When each CA expires, in seconds since 1970, by path below `/etc/kubernetes`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -29,6 +31,15 @@ pub struct Pki {
     /// Placeholders among the certificates: a restore has made their keys, and an external CA has yet to sign them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsigned: BTreeSet<String>,
+    /// When the copy of the cluster CA expires that a load balancer on this host has, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balancer_ca_not_after: Option<i64>,
+    /// The kubelet's serving certificate, if Quorate has issued it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubelet_serving: Option<Box<Certificate>>,
+    /// The encryption configuration that Quorate manages, whether or not a manifest names it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Box<Encryption>>,
 }
 
 impl Pki {

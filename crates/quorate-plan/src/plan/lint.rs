@@ -259,9 +259,13 @@ impl<'a> Reader<'a> {
                     && self.seen.etcd.values().any(
                         |view| matches!(view.get(), Ok(Some(view)) if view.is_out_of_space()),
                     ) => {}
-            HostState::Defragmented(_) | HostState::Maintained(_) | HostState::Tuned(_) => {
-                self.stops_serving(stage, on, "is maintained")
-            }
+            // A member whose CA has expired takes part in nothing.
+            HostState::CasLoaded(_) if self.seen.etcd_at(on).is_err() => {}
+            HostState::Defragmented(_)
+            | HostState::Maintained(_)
+            | HostState::Tuned(_)
+            | HostState::CasLoaded(_)
+            | HostState::EncryptionPass(_) => self.stops_serving(stage, on, "is maintained"),
             HostState::ControlPlaneUpgraded(_)
             | HostState::EtcdUpgraded(_)
             | HostState::KubeletUpgraded(_) => self.stops_serving(stage, on, "is upgraded"),
@@ -418,6 +422,13 @@ impl<'a> Reader<'a> {
             | HostState::Nftables(_)
             | HostState::UnitsStarted(_)
             | HostState::FilesReplaced(_)
+            | HostState::CasRenewed(_)
+            | HostState::CaPublished(_)
+            | HostState::EncryptionCopied(_)
+            | HostState::ObjectsRewritten(_)
+            | HostState::KeyChangeFinished(_)
+            | HostState::KubeletServing(_)
+            | HostState::Hardened(_)
             | HostState::OldAddress(_) => {}
         }
     }

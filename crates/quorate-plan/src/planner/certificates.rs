@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{draft::Draft, existing, lost, preflight};
+use super::{converge::security, draft::Draft, existing, lost, preflight};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal, Spec,
     control_plane::certificates::{RENEWABLE, SignedCertificate},
@@ -58,7 +58,7 @@ pub(super) fn renew(
         };
         let title = format!("Renew the certificates of {node}");
         // Without its kubelet, the node's components would not start again.
-        let kubelet = lost::credentials(&intent.spec, node, Reason::Expires).filter(|_| {
+        let kubelet = lost::credentials(&intent.spec, node, Reason::Expires, false).filter(|_| {
             signed.is_empty() && next_boot::has_expired_kubelet(facts) && next_boot::can_sign(facts)
         });
         draft.stage(
@@ -69,14 +69,19 @@ pub(super) fn renew(
         );
     }
     if nodes.is_empty() && signed.is_empty() {
-        workers(intent, seen, &mut draft);
+        workers(intent, seen, &mut draft, false);
+    }
+    if signed.is_empty() {
+        let all = intent.spec.machines().map(|(node, ..)| node);
+        let chosen = all.filter(|node| nodes.is_empty() || nodes.contains(*node));
+        kubelets(intent, seen, &mut draft, chosen, within_days);
     }
     mark_first(&intent.spec, seen, &mut draft);
     draft.finish()
 }
 
 /// A host without an ownership marker accepts no step, and `apply` needs valid certificates to write one.
-fn mark_first(spec: &Spec, seen: &Observation, draft: &mut Draft) {
+pub(super) fn mark_first(spec: &Spec, seen: &Observation, draft: &mut Draft) {
     let has_step = |node: &NodeName| {
         let mut steps = draft.planning_stages.iter().flat_map(|stage| &stage.steps);
         steps.any(|step| step.on == Place::Host(node.clone()))
@@ -98,20 +103,49 @@ fn mark_first(spec: &Spec, seen: &Observation, draft: &mut Draft) {
     }
 }
 
-/// Kubelets renew their own certificates, but not after they have expired.
-fn workers(intent: &Intent, seen: &Observation, draft: &mut Draft) {
+/// Renews the serving certificates that Quorate has signed for the kubelets of these nodes.
+pub(super) fn kubelets<'a>(
+    intent: &Intent,
+    seen: &Observation,
+    draft: &mut Draft,
+    nodes: impl Iterator<Item = &'a NodeName>,
+    within_days: u32,
+) {
+    let Some(signer) = intent.spec.control_plane.keys().next() else {
+        return;
+    };
+    let nodes = nodes.filter(|node| security::is_signed(seen, node));
+    let steps = nodes.filter_map(|node| security::signed(&intent.spec, signer, node, within_days));
+    let title = "Renew the serving certificates of the kubelets";
+    draft.stage(seen, title, None, steps.collect());
+}
+
+/// Kubelets renew their own certificates, but not after they have expired. `renews`: those that expire soon are replaced too.
+pub(super) fn workers(intent: &Intent, seen: &Observation, draft: &mut Draft, renews: bool) {
     let spec = &intent.spec;
+    let is_due = match renews {
+        true => next_boot::has_expiring_kubelet,
+        false => next_boot::has_expired_kubelet,
+    };
     let expired = spec
         .workers
         .keys()
-        .filter(|node| seen.host(node).is_ok_and(next_boot::has_expired_kubelet));
+        .filter(|node| seen.host(node).is_ok_and(is_due));
     let signer = spec
         .control_plane
         .keys()
         .find(|node| seen.host(node).is_ok_and(next_boot::can_sign));
     let Some(signer) = signer else { return };
     let expired: Vec<&NodeName> = expired.collect();
-    lost::workers_credentials(spec, seen, draft, signer, &expired, &Reason::Expires);
+    lost::workers_credentials(
+        spec,
+        seen,
+        draft,
+        signer,
+        &expired,
+        &Reason::Expires,
+        renews,
+    );
     let tokens = seen
         .api()
         .ok()

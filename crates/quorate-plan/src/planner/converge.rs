@@ -13,6 +13,7 @@ mod join;
 mod leaving;
 mod monitoring;
 mod renewing;
+pub(super) mod security;
 mod sharing;
 mod target;
 
@@ -188,6 +189,7 @@ impl<'a> Convergence<'a> {
         let established = match &self.bootstrap {
             Some(bootstrap) => {
                 self.may_be_created()?;
+                self.keeps_logs_working()?;
                 if !draft.only_urgent {
                     self.targets_told(draft);
                 }
@@ -247,6 +249,7 @@ impl<'a> Convergence<'a> {
             let steps = self.bootstrap_finished(&established);
             draft.stage(self.seen, "Finish the bootstrap", None, steps);
         }
+        self.secure(draft, &first, self.spec.control_plane.keys());
         self.monitor(draft, self.spec.control_plane.keys());
         self.inherit_backups(draft, self.spec.control_plane.keys());
         self.workers(draft, &first);
@@ -454,10 +457,9 @@ impl<'a> Convergence<'a> {
             .collect();
         self.endpoint_responds(draft, &steps);
         draft.stage(self.seen, "Join the workers", None, steps);
-        self.share_metrics(
-            draft,
-            self.spec.workers.keys().filter(|node| self.meant(node)),
-        );
+        let workers = || self.spec.workers.keys().filter(|node| self.meant(node));
+        self.secure(draft, first, workers());
+        self.share_metrics(draft, workers());
         let gone = self.host(
             first,
             HostState::TokensDeleted(state::TokensDeleted {}),

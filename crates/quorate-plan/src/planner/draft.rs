@@ -174,6 +174,15 @@ impl Draft {
         });
     }
 
+    /// Whether a stage gives this host the encryption keys.
+    pub(super) fn copies_keys_to(&self, node: &NodeName) -> bool {
+        let mut steps = self.planning_stages.iter().flat_map(|stage| &stage.steps);
+        steps.any(|step| {
+            matches!(step.ensure, Ensure::Host(HostState::EncryptionCopied(_)))
+                && matches!(&step.on, Place::Host(on) if on == node)
+        })
+    }
+
     pub(super) fn hands_over_tokens(&self) -> bool {
         self.planning_stages
             .iter()

@@ -5,12 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{converge::Convergence, draft::Draft, preflight, rolling, situation};
+use super::{
+    converge::{Convergence, security},
+    draft::Draft,
+    preflight, rolling, situation,
+};
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal, Spec,
-    control_plane::change::Change,
+    control_plane::{change::Change, encryption::is_managed},
     derived::{
-        edited,
+        edited, encryption,
         next_boot::{self, Fault, Source, is_own},
         peer_manifests::{Common, pod_at},
         revocation,
@@ -165,7 +169,7 @@ fn add_all(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<(),
     }
     authorize_admin(intent, seen, draft)?;
     if let Some(signer) = next_boot::authority(spec, seen) {
-        workers_credentials(spec, seen, draft, signer, &workers, &Reason::Lost);
+        workers_credentials(spec, seen, draft, signer, &workers, &Reason::Lost, false);
     }
     Ok(())
 }
@@ -208,7 +212,12 @@ fn files(
                 ..lost(node, copied)
             });
         }
-        steps.extend(credentials(spec, node, Reason::Lost).filter(|_| lacks_credentials));
+        steps.extend(credentials(spec, node, Reason::Lost, false).filter(|_| lacks_credentials));
+    }
+    if from(Source::Peer).iter().any(|path| is_managed(path))
+        && let Some(of) = encryption::source(seen, spec.control_plane.keys())
+    {
+        steps.push(security::keys_copied(node, Some(of), Reason::Lost));
     }
     let files = from(Source::Derived);
     if let Some(peer) = spec.peer(node).filter(|_| !files.is_empty()) {
@@ -341,9 +350,15 @@ fn authorize_admin(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Re
 }
 
 /// The step that gives the kubelet of a node a new certificate.
-pub(super) fn credentials(spec: &Spec, node: &NodeName, because: Reason) -> Option<Step> {
+pub(super) fn credentials(
+    spec: &Spec,
+    node: &NodeName,
+    because: Reason,
+    renews: bool,
+) -> Option<Step> {
     let state = state::KubeletCredentials {
         node: spec.peer(node)?,
+        renews,
     };
     Some(Step::on_host(node, state.into(), because))
 }
@@ -356,6 +371,7 @@ pub(super) fn workers_credentials(
     signer: &NodeName,
     workers: &[&NodeName],
     because: &Reason,
+    renews: bool,
 ) {
     let Some(peer) = spec.peer(signer).filter(|_| !workers.is_empty()) else {
         return;
@@ -368,7 +384,7 @@ pub(super) fn workers_credentials(
     draft.stage(seen, "Wait for the control plane", None, vec![serves]);
     let steps = workers
         .iter()
-        .filter_map(|node| credentials(spec, node, because.clone()));
+        .filter_map(|node| credentials(spec, node, because.clone(), renews));
     let steps = steps.map(|step| Step {
         secret_transfer: Some(SecretTransfer::JoinToken {
             from: signer.clone(),

@@ -1,14 +1,17 @@
 //! Plans the steps from the observed state to the wanted one. Start at [`plan`], which names the file of each goal. The goals share stages:
-//! [`converge`] has the joins, the removals and the order of both, and [`rolling`] takes a node out of service and back. Each goal fills a [`Draft`].
+//! [`converge`] has the joins, the removals and the order of both, and [`rolling`] takes a node out of service and back, and [`passes`] does that
+//! several times. Each goal fills a [`Draft`].
 
 mod arriving;
 mod backups;
+mod cas;
 mod certificates;
 mod converge;
 mod convert;
 mod defragment;
 mod draft;
 mod edits;
+mod encryption;
 pub mod existing;
 pub mod firewall;
 mod leaving_node;
@@ -17,6 +20,7 @@ mod maintain;
 mod old_address;
 mod old_address_rule;
 mod other_runtime;
+mod passes;
 mod peer_proxy;
 mod preflight;
 mod records;
@@ -106,7 +110,14 @@ pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
             nodes,
             within_days,
             signed,
+            cas: false,
         } => certificates::renew(intent, seen, nodes, *within_days, signed),
+        Goal::RenewCertificates { within_days, .. } => {
+            Draft::of(|draft| cas::add(intent, seen, *within_days, draft))
+        }
+        Goal::Encrypt { key, takes_over } => {
+            Draft::of(|draft| encryption::add(intent, seen, key, *takes_over, draft))
+        }
         Goal::Reboot { boots, parallel } => {
             maintain::plan(intent, seen, boots, *parallel, None, true)
         }

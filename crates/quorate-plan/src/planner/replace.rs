@@ -89,6 +89,7 @@ fn draft_exchange(
     convergence.hosts(draft);
     convergence.leave_conntrack_limit(draft, &first);
     convergence.exchange(draft, &first, vec![with.clone()], leaving_nodes)?;
+    convergence.secure(draft, with, [with]);
     convergence.monitor(draft, [with]);
     convergence.inherit_backups(draft, [with]);
     Ok(())
@@ -201,6 +202,7 @@ fn draft_in_place(
         convergence.issue(draft, &first, joining_node);
     }
     convergence.join(draft, &first, node)?;
+    convergence.secure(draft, node, [node]);
     convergence.monitor(draft, [node]);
     convergence.inherit_backups(draft, [node]);
     Ok(())

@@ -6,6 +6,7 @@
 mod attempt;
 mod checks;
 mod joins;
+mod keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -275,6 +276,8 @@ impl<'a> Restoration<'a> {
             steps.extend([staged, issued]);
         }
         checks::members_fit(&manifests, self.backup)?;
+        let source = keys::source(seen, self.restore, self.backup);
+        keys::fit(seen, self.restore, self.backup, &manifests, source)?;
         to_compare
             .into_iter()
             .try_for_each(|node| self.like_the_backup(node))?;
@@ -284,6 +287,7 @@ impl<'a> Restoration<'a> {
             None,
             steps,
         );
+        keys::copy(seen, self.restore, source, draft);
         Ok(())
     }
 
@@ -546,6 +550,9 @@ impl<'a> Restoration<'a> {
             schedule,
             spec.control_plane.keys().filter(lacks_schedule),
         );
+        for node in spec.control_plane.keys().take(1) {
+            self.cluster.secure(draft, node, spec.control_plane.keys());
+        }
         let lacks_monitor = |node: &&NodeName| seen.monitor(node).is_none();
         self.cluster
             .monitor(draft, spec.control_plane.keys().filter(lacks_monitor));

@@ -10,7 +10,7 @@ use crate::{
     guard::{self, sandbox_image},
     observation::UpgradeRecord,
     state::{self, HostState, Status},
-    step::{Reason, Step},
+    step::{Reason, SecretTransfer, Step},
 };
 
 /// What happens to one node while it is out of service.
@@ -51,7 +51,15 @@ pub(super) fn groups(
 }
 
 pub(super) fn asked(on: &NodeName, state: impl Into<HostState>) -> Step {
-    Step::on_host(on, state.into(), Reason::Asked)
+    let state = state.into();
+    let of = match &state {
+        HostState::EncryptionPass(pass) => pass.of.clone(),
+        _ => None,
+    };
+    Step {
+        secret_transfer: of.map(|from| SecretTransfer::EncryptionKeys { from }),
+        ..Step::on_host(on, state, Reason::Asked)
+    }
 }
 
 fn unless_accepted(intent: &Intent, refusal: Refusal) -> Result<(), Refusal> {

@@ -11,7 +11,7 @@ use crate::{
         adopted::Adopted,
         settings::{API_SERVER, ByHand},
     },
-    derived::{next_boot, quorum::Quorum},
+    derived::{encryption, next_boot, quorum::Quorum},
     guard::EARLIER_VOLUME,
     kubeadm::ClusterSettings,
     observation::{Bootstrap, FileKind, HostFacts, MachineKind, VolumeContent},
@@ -179,7 +179,8 @@ pub(super) fn settings(
         timers,
         extra,
         // An original configuration has to name them itself.
-        by_hand: by_hand.filter(|_| adopted.is_none()).unwrap_or_default(),
+        by_hand: (by_hand.filter(|_| adopted.is_none()).unwrap_or_default())
+            .with_encryption(encryption::managed_path(intent, seen).as_deref()),
         without_kube_proxy: spec.network.without_kube_proxy,
         fixed_conntrack_limit: false,
         cluster: spec.name.clone(),

@@ -15,6 +15,7 @@ use crate::{
         settings::Settings,
         timers::{EtcdTimers, EtcdTimersSpec, TimerFlags},
     },
+    derived::next_boot,
     guard::near_quota,
     observation::EtcdView,
     state,
@@ -103,6 +104,20 @@ fn add(
         drains_pods: false,
         restarts_pods: true,
     };
+    roll.convergence.keeps_logs_working()?;
+    // The API servers only verify kubelets after all of them have their certificates.
+    let nodes = spec.control_plane.keys().chain(spec.workers.keys());
+    let has_joined =
+        |node: &&NodeName| seen.host(node).is_err() || next_boot::has_joined(spec, seen, node);
+    if let Some(signer) = spec
+        .control_plane
+        .keys()
+        .next()
+        .filter(|_| spec.settings.signs_kubelets)
+    {
+        roll.convergence
+            .secure(draft, signer, nodes.filter(has_joined));
+    }
     for state in states {
         let node = &state.node.name.clone();
         let exceeded = exceeded_quota(seen, node, &state.settings)?;

@@ -74,6 +74,8 @@ pub(super) fn can_wait(step: &Step) -> bool {
                 | HostState::SharedAddressRemoved(_)
                 | HostState::SharedAddressPeerRemoved(_)
                 | HostState::Monitored(_)
+                | HostState::KubeletServing(_)
+                | HostState::Hardened(_)
                 | HostState::MetricsShared(_)
                 | HostState::Network(_)
                 | HostState::ClusterDns(_)

@@ -42,6 +42,34 @@ macro_rules! maintenance_refusals {
         what: String,
     } => "the API server of {node} could not read what {writer} stores: {what}";
 
+    /// Quorate may not change the encryption configuration of a node.
+    EncryptionNotManaged = "encryption-not-managed"; Settles {
+        /// The node.
+        node: NodeName,
+        /// Why not, and what to do.
+        why: String,
+    } => "Quorate does not change the encryption keys of {node}: {why}";
+
+    /// The key of a CA is not on a host that has to sign with it, or another CA has signed that CA.
+    CannotSign = "cannot-sign"; Permanent {
+        /// The host.
+        node: NodeName,
+        /// What has to be signed.
+        what: String,
+        /// Why it cannot.
+        why: String,
+    } => "{node} cannot sign {what}: {why}";
+
+    /// With an argument in the cluster file, the API servers could not reach a kubelet.
+    BreaksLogs = "breaks-logs", accepted; Settles {
+        /// The first control-plane node.
+        node: NodeName,
+        /// The argument.
+        argument: String,
+        /// Why, and what to do.
+        why: String,
+    } => "with `{argument}`, `kubectl logs` and `exec` would fail through {node}: {why}";
+
     /// A control-plane node from before the restore may still run.
     NotProvenOff = "not-proven-off", accepted; Settles {
         /// The node.

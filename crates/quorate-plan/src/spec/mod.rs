@@ -12,6 +12,7 @@ mod elsewhere;
 mod endpoint;
 mod file;
 mod findings;
+mod hardening;
 mod hosts;
 mod inventory;
 pub mod monitoring;

@@ -164,6 +164,12 @@ groups! {
         kubelet = "kubelet": optional Kubelet,
         /// Settings of etcd.
         etcd = "etcd": optional Etcd,
+        /// `true` [encrypts Secrets](security.md#encryption-at-rest) in etcd. `quorate tune` turns it on in a running cluster, and nothing turns it off.
+        /// Default: `false`.
+        encryption = "encryption": optional At<bool>,
+        /// `true` sets [twelve controls](security.md#hardening) of the CIS benchmark, and implies `encryption` and `kubelet.servingCertificates`.
+        /// `quorate tune` applies it. Default: `false`.
+        hardening = "hardening": optional At<bool>,
         /// Scheduled backups. Without this key, `quorate apply` gives a new cluster the default schedule, and an existing cluster keeps what it has.
         /// `true` sets the default schedule. `false` sets none, not even in a new cluster, and does not remove one.
         backups = "backups": optional Switch<Backups>,
@@ -250,6 +256,9 @@ groups! {
 
     /// Settings of the kubelets.
     Kubelet "kubelet" {
+        /// `true`: the cluster's CA signs their [serving certificates](security.md#serving-certificates-of-kubelets), so that clients such as
+        /// metrics-server can verify them. Default: `false`.
+        serving_certificates = "servingCertificates": optional At<bool>,
         /// Arguments without dashes: `{ NAME: VALUE }`, or `[{ name: NAME, value: VALUE }]`. `quorate tune` applies a change. Default: they stay as they are.
         extra_args = "extraArgs": optional ExtraArgs,
     }

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use super::{
     endpoint::dns_name,
     findings::Findings,
+    hardening,
     raw::{At, ExtraArgs, File, KEYS, Span},
     read::{Read, is_short, missing_key, shown, unknown_key},
     yaml::{Node, Value},
@@ -20,6 +21,10 @@ use crate::{
 pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpec {
     let mut spec = SettingsSpec::default();
     let server = file.api_server.take().unwrap_or_default();
+    let kubelet = file.kubelet.take().unwrap_or_default();
+    spec.hardens = file.hardening.take().is_some_and(|key| key.value);
+    spec.encrypts = hardening::implied(findings, spec.hardens, file.encryption.take());
+    spec.signs_kubelets = hardening::implied(findings, spec.hardens, kubelet.serving_certificates);
     let groups = [
         (API_SERVER, server.extra_args),
         (
@@ -34,10 +39,7 @@ pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpe
             "etcd",
             file.etcd.as_mut().and_then(|group| group.extra_args.take()),
         ),
-        (
-            KUBELET,
-            file.kubelet.take().and_then(|group| group.extra_args),
-        ),
+        (KUBELET, kubelet.extra_args),
     ];
     for (component, given) in groups {
         let Some(ExtraArgs(given)) = given else {
@@ -45,7 +47,11 @@ pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpe
         };
         let own = spec.components.0.entry(component.into()).or_default();
         for (At { value: name, span }, value) in given {
-            if is_allowed(findings, component, (&name, &value), span.clone())
+            if spec.signs_kubelets && hardening::REPLACED.contains(&(component, name.as_str())) {
+                let message = format!("{component} cannot get the argument `{name}`");
+                findings.report(Code::BadArgument, span, message).label =
+                    "Quorate signs the kubelets' serving certificates in this cluster".into();
+            } else if is_allowed(findings, component, (&name, &value), span.clone())
                 && let Some(value) = as_number(findings, &name, value, span)
             {
                 own.arguments.entry(name).or_default().push(value);
@@ -94,6 +100,9 @@ pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpe
             values.or_insert_with(|| vec![(*value).into()]);
         }
         spec.sources.insert(path, Some(kind.into()));
+    }
+    if spec.hardens {
+        hardening::add(&mut spec.components, &rotated_log);
     }
     for At { value, span } in server.cert_sans.into_iter().flat_map(|sans| sans.value) {
         if value.parse::<Ipv4Addr>().is_ok() || dns_name(value.strip_prefix("*.").unwrap_or(&value))

@@ -11,6 +11,9 @@ use crate::{NodeName, Observation, derived::next_boot, kubeadm::Peer, observatio
 pub struct KubeletCredentials {
     /// This host.
     pub node: Peer,
+    /// Whether one that expires within a month is replaced too. The cluster signs none beyond the expiry of its CA.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub renews: bool,
 }
 
 impl EndState for KubeletCredentials {
@@ -41,6 +44,8 @@ impl EndState for KubeletCredentials {
             found.note("the kubelet's credentials", "valid", "none");
         } else if next_boot::has_expired_kubelet(facts) {
             found.note("the kubelet's certificate", "valid", "expired");
+        } else if self.renews && next_boot::has_expiring_kubelet(facts) {
+            found.note("the kubelet's certificate", "valid for a month", "less");
         }
         Ok(())
     }

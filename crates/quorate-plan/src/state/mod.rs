@@ -16,6 +16,9 @@ mod backups_scheduled;
 mod bootstrap_archived;
 mod bootstrap_finished;
 mod bundle;
+mod ca_published;
+mod cas_loaded;
+mod cas_renewed;
 mod certificates;
 mod certificates_installed;
 mod certificates_renewed;
@@ -35,6 +38,8 @@ mod difference;
 mod dns_constraint_removed;
 mod dns_spread;
 mod drained;
+mod encryption_copied;
+mod encryption_pass;
 mod endpoint_removed;
 mod etcd_image_recorded;
 mod etcd_member;
@@ -44,13 +49,16 @@ mod files_replaced;
 mod files_restored;
 mod flannel_addresses;
 mod guarded;
+mod hardened;
 mod images;
 mod infra;
 mod keepalived;
+mod key_change_finished;
 mod kubeconfigs;
 mod kubeconfigs_restored;
 mod kubelet;
 mod kubelet_credentials;
+mod kubelet_serving;
 mod kubelet_upgraded;
 mod leader_moved;
 mod learner;
@@ -64,6 +72,7 @@ mod monitored;
 mod network;
 mod nftables;
 mod node_deleted;
+mod objects_rewritten;
 mod old_address;
 mod peer_proxy_recorded;
 mod ports_opened;
@@ -270,6 +279,9 @@ macro_rules! host_states {
             bootstrap_archived::BootstrapArchived = "foundingAside",
             bootstrap_finished::BootstrapFinished = "foundingOver",
             bundle::Bundle = "bundle",
+            ca_published::CaPublished = "caPublished",
+            cas_loaded::CasLoaded = "casLoaded",
+            cas_renewed::CasRenewed = "casRenewed",
             certificates::Certificates = "certificates",
             certificates_installed::CertificatesInstalled = "certificatesInstalled",
             certificates_renewed::CertificatesRenewed = "certificatesRenewed",
@@ -287,6 +299,8 @@ macro_rules! host_states {
             dns_constraint_removed::DnsConstraintRemoved = "dnsConstraintRemoved",
             dns_spread::DnsSpread = "dnsSpread",
             drained::Drained = "drained",
+            encryption_copied::EncryptionCopied = "encryptionCopied",
+            encryption_pass::EncryptionPass = "encryptionPass",
             endpoint_removed::EndpointRemoved = "endpointGone",
             etcd_image_recorded::EtcdImageRecorded = "etcdImageRecorded",
             etcd_member::EtcdMember = "etcdMember",
@@ -296,12 +310,15 @@ macro_rules! host_states {
             files_restored::FilesRestored = "filesRestored",
             flannel_addresses::FlannelAddresses = "flannelAddresses",
             guarded::Guarded = "guarded",
+            hardened::Hardened = "hardened",
             images::Images = "images",
             keepalived::Keepalived = "keepalived",
+            key_change_finished::KeyChangeFinished = "keyChangeFinished",
             kubeconfigs::Kubeconfigs = "kubeconfigs",
             kubeconfigs_restored::KubeconfigsRestored = "kubeconfigsKept",
             kubelet::Kubelet = "kubelet",
             kubelet_credentials::KubeletCredentials = "kubeletCredentials",
+            kubelet_serving::KubeletServing = "kubeletServing",
             kubelet_upgraded::KubeletUpgraded = "kubeletUpgraded",
             leader_moved::LeaderMoved = "leaderMoved",
             learner::Learner = "learner",
@@ -315,6 +332,7 @@ macro_rules! host_states {
             network::Network = "network",
             nftables::Nftables = "nftables",
             node_deleted::NodeDeleted = "nodeGone",
+            objects_rewritten::ObjectsRewritten = "objectsRewritten",
             old_address::OldAddress = "oldAddress",
             peer_proxy_recorded::PeerProxyRecorded = "peerProxyRecorded",
             ports_opened::PortsOpened = "portsOpened",

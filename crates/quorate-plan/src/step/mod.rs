@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     NodeName, Observation,
+    primitives::address::Peer,
     state::{Evidence, HostState, InfraState, Status},
 };
 
@@ -78,6 +79,18 @@ pub enum SecretTransfer {
         /// The host that creates it.
         from: NodeName,
     },
+    /// The encryption configuration that Quorate manages, with its keys.
+    EncryptionKeys {
+        /// The host that provides it.
+        from: NodeName,
+    },
+    /// A new key with a serving certificate, for the kubelet of a worker.
+    KubeletCertificate {
+        /// The host that signs it.
+        from: NodeName,
+        /// The worker.
+        node: Peer,
+    },
     /// The URLs of the monitor, if the operator's machine does not have them.
     AlertUrls {
         /// The host that provides them.
@@ -92,6 +105,8 @@ impl SecretTransfer {
             Self::CaSet { from }
             | Self::ClusterCa { from }
             | Self::JoinToken { from }
+            | Self::EncryptionKeys { from }
+            | Self::KubeletCertificate { from, .. }
             | Self::AlertUrls { from } => from,
         }
     }
@@ -163,6 +178,8 @@ pub enum Reason {
     BacksUp,
     /// The cluster has these settings for its monitoring.
     Monitors,
+    /// The cluster has encryption at rest, signed certificates for kubelets, or hardening.
+    Secures,
 }
 
 impl Step {

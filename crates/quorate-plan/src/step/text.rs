@@ -40,6 +40,7 @@ impl fmt::Display for Reason {
             Self::Restores => "the cluster is restored from a snapshot",
             Self::BacksUp => "the cluster has this backup schedule",
             Self::Monitors => "the cluster has these settings for its monitoring",
+            Self::Secures => "the cluster has these security settings",
             Self::TakenBack => "the conversion is rolled back",
         })
     }

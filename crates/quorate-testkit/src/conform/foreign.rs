@@ -21,6 +21,7 @@ pub(super) fn converts(intent: &Intent) -> bool {
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Encrypt { .. }
         | Goal::Drill
         | Goal::PlanUpgrade
         | Goal::UpgradeEtcd { .. }

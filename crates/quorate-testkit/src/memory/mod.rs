@@ -289,8 +289,12 @@ impl Inner {
         let quorum_before = has_quorum(&self.world);
         let before = matches!(accepted.ensure(), HostState::Backend(_)).then(|| self.world.clone());
         let end = self.world.execute(node, accepted);
-        // Only a restore stops a cluster of several members on purpose.
-        let restores = matches!(accepted.ensure(), HostState::RestoreStopped(_));
+        // Only a restore stops a cluster of several members on purpose, and the rescue of members that no client can reach.
+        let restores = matches!(
+            accepted.ensure(),
+            HostState::RestoreStopped(_)
+                | HostState::CasLoaded(quorate_plan::state::CasLoaded { votes: false, .. })
+        );
         let restarts_only_member = matches!(
             accepted.ensure(),
             HostState::ControlPlaneUpgraded(_) | HostState::EtcdUpgraded(_)

@@ -343,6 +343,7 @@ pub(super) fn done(rules: &Rules, world: u32, intent: u8) -> Option<Broken> {
         | Goal::KeepOldAddress
         | Goal::RenewCertificates { .. }
         | Goal::Defragment { .. }
+        | Goal::Encrypt { .. }
         | Goal::Drill
         | Goal::PlanUpgrade
         | Goal::UpgradeEtcd { .. }
@@ -409,6 +410,7 @@ fn is_tidy(
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Encrypt { .. }
         | Goal::Drill
         | Goal::PlanUpgrade
         | Goal::UpgradeEtcd { .. }

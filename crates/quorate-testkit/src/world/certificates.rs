@@ -29,6 +29,7 @@ impl Effect for state::CertificatesRenewed {
         if pki.authority.is_none() {
             return Err(failed("there is no CA set to issue from"));
         }
+        pki.outdated.clear();
         for (file, certificate) in &mut pki.certificates {
             let mut cas = RENEWABLE.iter().filter(|(name, _)| name == file);
             let external = cas.any(|(_, ca)| pki.missing.contains(ca.key));

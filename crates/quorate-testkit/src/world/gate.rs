@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_plan::{
-    Claim, Fence, NodeName, Operator, Refusal, Sealed, SecretTransfer, guard::admit::Recipient,
-    observation::Fencing,
+    Claim, Fence, NodeName, Operator, Refusal, Sealed, SecretTransfer,
+    control_plane::encryption::Encryption, guard::admit::Recipient, observation::Fencing,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,8 @@ pub(super) enum Contents {
     CaSet { authority: String },
     ClusterCa { ca: String },
     JoinToken { id: String, ca: String },
+    EncryptionKeys(Encryption),
+    KubeletCertificate,
     AlertUrls,
 }
 
@@ -168,6 +170,13 @@ impl World {
             SecretTransfer::ClusterCa { .. } => Contents::ClusterCa {
                 ca: cluster_ca(&authority),
             },
+            SecretTransfer::EncryptionKeys { .. } => {
+                let own = machine.disk.pki.encryption.clone();
+                Contents::EncryptionKeys(
+                    *own.ok_or_else(|| failed(format!("{from} has no encryption keys")))?,
+                )
+            }
+            SecretTransfer::KubeletCertificate { .. } => Contents::KubeletCertificate,
             SecretTransfer::AlertUrls { .. } => Contents::AlertUrls,
             SecretTransfer::JoinToken { .. } => {
                 let kube = self

@@ -57,6 +57,8 @@ pub struct Kube {
     pub drained: BTreeSet<NodeName>,
     /// The Secret `kubeadm-certs` exists.
     pub uploaded_certs: bool,
+    /// The keys with which Secrets are stored. Empty: Quorate has managed none.
+    pub stored_keys: BTreeSet<String>,
     /// State that only a conversion uses.
     pub foreign: ForeignKube,
 }

@@ -334,6 +334,9 @@ impl World {
         machine.disk.restore = None;
         machine.disk.maintenance.upgrade = None;
         machine.disk.maintenance.monitor = None;
+        machine.disk.maintenance.unloaded = Default::default();
+        machine.disk.maintenance.key_change = None;
+        machine.disk.maintenance.is_hardened = false;
         machine.disk.maintenance.shared_metrics = None;
         machine.disk.maintenance.settings = Default::default();
         machine.disk.rendered = None;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
     HostState, NodeName,
+    control_plane::encryption,
     derived::{dry_run::FILES, next_boot},
     observation::{BrokenFile, Certificate, FileFault, FileKind, Owner},
     state,
@@ -59,6 +60,7 @@ impl World {
         let below = path.trim_start_matches("/etc/kubernetes/");
         // Without these, the host does not know that it needs anything.
         match name {
+            encryption::FILE => disk.pki.encryption = None,
             "mark.json" => return disk.mark = None,
             "etcd-member.json" => return disk.marker = None,
             "lb.json" => return disk.balancer = None,

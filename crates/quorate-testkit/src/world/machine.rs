@@ -8,7 +8,7 @@ use std::{
 
 use quorate_plan::{
     Claim, Fence, MemberId, NodeName,
-    control_plane::restore::RestoreRecord,
+    control_plane::{encryption::Encryption, restore::RestoreRecord},
     observation::{
         Balancer, Bootstrap, Cgroup, Components, DryRun, FileFault, HostMark, Kubelet, MachineKind,
         Maintenance, Manifest, MemberMark, Pki, Power, Sharing, System,
@@ -228,6 +228,8 @@ pub struct Memory {
     pub crashing: BTreeSet<String>,
     /// Static pods by manifest name, from the time at which the kubelet has read the manifest.
     pub pods: BTreeMap<String, Pod>,
+    /// The encryption configuration with which its API server has started, if Quorate manages it.
+    pub encryption: Option<Box<Encryption>>,
     /// It has the shared address although its keepalived does not hold it.
     pub leftover_address: bool,
     /// Its kubelet has lost its Node or its server. It only registers when it starts.

@@ -6,11 +6,13 @@
 
 pub mod act;
 mod bootstrap;
+mod cas;
 mod certificates;
 mod check;
 mod components;
 mod conversion;
 mod effects;
+pub mod encryption;
 pub mod etcd;
 mod existing;
 pub mod fault;

@@ -77,7 +77,7 @@ impl World {
             units: Seen::now(units(machine)),
             kubelet: Seen::now(Some(disk.kubelet.clone())),
             pki: Seen::now(disk.pki.clone()),
-            manifests: Seen::now(disk.manifests.clone()),
+            manifests: Seen::now(disk.observed_manifests()),
             static_pods: Seen::now(static_pods(machine)),
             manifest_faults: Seen::now(BTreeMap::new()),
             rendered: Seen::now(disk.rendered.clone()),
@@ -193,6 +193,12 @@ impl World {
         let machine = self.machine(node);
         if !machine.disk.manifests.contains_key("etcd") {
             return Seen::now(None);
+        }
+        if self.has_expired_etcd_ca(node) {
+            return Seen::Unknown(Missing::no_answer(
+                format!("etcd on {node}"),
+                "certificate has expired",
+            ));
         }
         let Some((id, member)) = self.participant(node).filter(|_| machine.serves("etcd")) else {
             let detail = match machine.memory.pods.get("etcd") {

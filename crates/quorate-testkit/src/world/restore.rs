@@ -116,7 +116,7 @@ impl World {
                 .filter(|_| disk.pki.missing.is_empty()),
             cluster_ca: disk.pki.cluster_ca.clone(),
             addresses: [machine.address].into(),
-            manifests: disk.manifests.clone(),
+            manifests: disk.observed_manifests(),
             settings: disk.maintenance.settings.clone(),
             images: disk.images.clone(),
             schedule: disk.backups.as_ref().map(|own| own.schedule.clone()),
@@ -177,8 +177,9 @@ impl Effect for state::RestoreStaged {
     fn apply(self, world: &mut World, node: &NodeName, _given: Option<Contents>) -> Applied {
         let backup = world.backups.get(&self.restore.snapshot);
         let backup = backup.ok_or_else(|| failed("there is no such backup"))?;
-        let saved = backup.pki.clone();
+        let (saved, manifests) = (backup.pki.clone(), backup.description.manifests.clone());
         let disk = &mut world.machine_mut(node).disk;
+        disk.add_keys_of(manifests.get("kube-apiserver"), saved.encryption);
         if disk.pki.authority.is_none() {
             disk.pki.authority = saved.authority;
             disk.pki.missing = saved.missing;
@@ -211,6 +212,7 @@ impl Effect for state::RestoreInstalled {
         for (_, old) in world.clusters.iter_mut().filter(|(old, _)| **old != id) {
             old.served = false;
         }
+        world.machine_mut(node).disk.use_added_keys();
         if !restore.members.contains(&self.node) {
             let disk = &mut world.machine_mut(node).disk;
             disk.archived.extend(disk.etcd.take());
@@ -235,6 +237,20 @@ impl Effect for state::RestoreInstalled {
             alarms: world.backups[&restore.snapshot].alarms.clone(),
             ..EtcdCluster::default()
         });
+        let has_keys = world.machines[node].disk.pki.encryption.is_some();
+        if has_keys && cluster.kube.stored_keys.is_empty() {
+            let saved = world.backups[&restore.snapshot]
+                .description
+                .manifests
+                .get("kube-apiserver");
+            let saved = saved
+                .and_then(|own| own.encryption_at_rest())
+                .unwrap_or_default();
+            cluster
+                .kube
+                .stored_keys
+                .insert(saved.keys("secrets")[0].to_owned());
+        }
         let own = member(&self.node);
         if cluster.members[&own].client_url.is_some() {
             cluster.amnesiacs.insert(own);

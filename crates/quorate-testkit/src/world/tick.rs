@@ -36,6 +36,7 @@ impl World {
         self.elect();
         self.start_etcds();
         self.kubelets();
+        self.store_secrets();
         self.in_motion() != before
     }
 
@@ -112,7 +113,12 @@ impl World {
                 })
                 .collect();
             if pods != machine.memory.pods {
-                Arc::make_mut(machine).memory.pods = pods;
+                let machine = Arc::make_mut(machine);
+                if !machine.memory.pods.contains_key("kube-apiserver") {
+                    machine.memory.encryption =
+                        machine.disk.managed_encryption().cloned().map(Box::new);
+                }
+                machine.memory.pods = pods;
             }
         }
     }

@@ -10,6 +10,7 @@ mod large;
 mod monitor;
 mod nlb;
 mod official;
+mod passes;
 mod plans;
 mod preflight;
 mod reboot;

@@ -230,6 +230,7 @@ async fn certificates_are_renewed_on_one_node_after_the_other() {
     let (shared, mut intent) = grown(Cluster::default()).await;
     intent.bundle = Cluster::default().intent().bundle;
     intent.goal = Goal::RenewCertificates {
+        cas: false,
         nodes: BTreeSet::new(),
         within_days: 90,
         signed: Default::default(),
@@ -258,6 +259,7 @@ async fn certificates_are_renewed_on_one_node_after_the_other() {
     // An expired certificate is renewed too, and on the named node only.
     days_left(-3);
     let one = Goal::RenewCertificates {
+        cas: false,
         nodes: [node("cp-2")].into(),
         within_days: 90,
         signed: Default::default(),

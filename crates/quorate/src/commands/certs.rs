@@ -35,7 +35,7 @@ pub enum Command {
     ///
     /// Renews every certificate and kubeconfig of a control-plane node if one of them expires soon, one node after the other, as `kubeadm certs renew` does.
     /// Then restarts controller manager and scheduler there, which read them only when they start. This also works when the certificates have expired and the
-    /// API does not respond. Kubelets whose certificates have expired get new ones, on workers too if no node is named. CAs are not renewed. Shows the plan and asks once.
+    /// API does not respond. Kubelets whose certificates have expired get new ones, on workers too if no node is named. CAs are only renewed with --ca. Shows the plan and asks once.
     Renew(RenewArguments),
     /// Write certificate signing requests for CAs whose keys are not on the hosts.
     ///
@@ -53,6 +53,7 @@ Examples:
   quorate certs renew cp-2 -f demo.yaml             only one node
   quorate certs renew --expiring-within 364         everything older than a day
   quorate certs renew --signed requests             install what an external CA has signed
+  quorate certs renew --ca                          also re-sign the three CAs
   quorate certs renew -n                            only show the plan")]
 pub struct RenewArguments {
     /// The control-plane nodes. Default: all of them.
@@ -63,6 +64,10 @@ pub struct RenewArguments {
     /// Install the certificates that an external CA has signed, from the folder that `quorate certs csr` wrote. All are checked before the first change.
     #[arg(long, value_name = "DIR", conflicts_with = "expiring_within")]
     signed: Option<PathBuf>,
+    /// First re-sign the three CAs with their keys, for ten years, unless they have nine years left. etcd, the API servers and the add-ons restart, one
+    /// node at a time. This also rescues a cluster whose CAs have expired.
+    #[arg(long, conflicts_with_all = ["signed", "nodes"])]
+    ca: bool,
     #[command(flatten)]
     verb: verb::VerbArguments,
 }
@@ -106,6 +111,7 @@ async fn renew(
         nodes: arguments.nodes.iter().cloned().collect(),
         within_days: arguments.expiring_within,
         signed,
+        cas: arguments.ca,
     };
     let intent = wanted(&cluster, goal, &verb.accept.accept, reach).await?;
     let world = reach.world(&cluster, &intent).await?;
@@ -119,6 +125,7 @@ pub(super) fn goal(spec: &Spec, nodes: &[NodeName], within_days: u32) -> Result<
         nodes: nodes.iter().cloned().collect(),
         within_days,
         signed: BTreeMap::new(),
+        cas: false,
     })
 }
 

@@ -248,6 +248,9 @@ components: { source: official }
 # Each control-plane node keeps verified, encrypted backups. Add `s3: s3://BUCKET/PREFIX` for copies that outlive the nodes.
 backups: { everyHours: 12, keep: 5 }
 
+# Secrets are encrypted in etcd. `hardening: true` adds an audit log and other controls of the CIS benchmark.
+encryption: true
+
 # The nodes judge the control plane every minute. To hear from them, name files that contain URLs.
 # monitoring: { heartbeatUrlFile: heartbeat.url, webhookUrlFile: webhook.url }
 ";

@@ -11,6 +11,7 @@ pub mod convert;
 pub mod destroy;
 pub mod drill;
 mod edit;
+pub mod encryption;
 pub mod etcd;
 mod existing;
 pub mod explain;

@@ -37,6 +37,9 @@ use crate::{
 const DNS_ON_ONE_NODE: &str =
     "The operation is complete, but all pods of cluster DNS run on one node.";
 
+const OLD_CA_REMAINS: &str = "kubeconfigs outside the nodes, and pods that started before now, keep the earlier CA: before it expires, run \
+    `quorate kubeconfig` again and restart the pods that use the API. Then take a backup";
+
 /// Observes the cluster and plans, and shows which hosts it waits for.
 ///
 /// # Errors
@@ -100,7 +103,8 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         interrupts.interruptible(operation).await??
     };
     let mut prefix = String::new();
-    let checks = matches!(ending, Ending::Ran(_))
+    let has_run = matches!(ending, Ending::Ran(_));
+    let checks = has_run
         && (creates
             || matches!(
                 intent.goal,
@@ -146,6 +150,9 @@ pub(super) async fn run<H: Hosts, I: Infra>(
         for kept in show::backup::kept_nodes(&cluster.path, &intent.spec, &seen) {
             console.warn(kept);
         }
+    }
+    if has_run && matches!(intent.goal, Goal::RenewCertificates { cas: true, .. }) {
+        console.warn(OLD_CA_REMAINS);
     }
     if checks {
         Box::pin(say_check(intent, world, &seen, console)).await?;

@@ -7,6 +7,7 @@ use quorate_base::escape;
 use quorate_exec::observe;
 use quorate_plan::{
     Goal, Intent, Observation, backup::BackupDescription, control_plane::restore::Restore,
+    derived::encryption::State,
 };
 
 use super::{
@@ -14,7 +15,7 @@ use super::{
         DirectoryArgument, cluster_file,
         open::{Encrypted, IdentityArgument},
     },
-    verb,
+    encryption, verb,
 };
 use crate::{
     console::Console,
@@ -99,22 +100,33 @@ pub async fn run(
     };
     let Some(restore) = restore else {
         verb::end_follow_up(verb, &cluster, &intent, &world, seen, console, reach).await?;
+        if let Some(ended) =
+            Box::pin(encryption::after_restore(verb, &cluster, console, reach)).await
+        {
+            return ended;
+        }
         return Err(Failure::usage("this backup was restored already")
             .hint("--again restores it once more, and discards every change since"));
     };
+    let has_keys = backup
+        .manifests
+        .values()
+        .any(|own| own.managed_encryption().is_some())
+        || matches!(
+            State::of(&intent.spec, &seen),
+            Ok(State::On(_) | State::Unfinished(_))
+        );
     let goal = Goal::Restore {
         restore: Box::new(restore),
         backup: Box::new(backup),
     };
-    verb::run(
-        verb,
-        &cluster,
-        &Intent { goal, ..intent },
-        &world,
-        console,
-        reach,
-    )
-    .await
+    let intent = Intent { goal, ..intent };
+    let ended = verb::run(verb, &cluster, &intent, &world, console, reach).await;
+    if !has_keys || !encryption::is_complete(&ended) {
+        return ended;
+    }
+    let followed = Box::pin(encryption::after_restore(verb, &cluster, console, reach)).await;
+    followed.unwrap_or(ended)
 }
 
 /// Announces the steps that this backup needs beyond the usual ones.

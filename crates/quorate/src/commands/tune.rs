@@ -5,7 +5,7 @@ use quorate_base::escape;
 use quorate_exec::observe;
 use quorate_plan::{Goal, Intent, assessment::pending};
 
-use super::verb;
+use super::{encryption, verb};
 use crate::{
     cluster::ClusterFile,
     console::Console,
@@ -17,7 +17,7 @@ use crate::{
 /// Apply the components' arguments, files and timers, one node at a time.
 ///
 /// Applies `apiServer`, `controllerManager`, `scheduler`, `etcd`, `kubelet` and `controlPlane.leaderLeaseSeconds` of the cluster file, and restarts
-/// the components that change. One that does not start gets its previous settings back. Also corrects Flannel's addresses. Shows the plan and asks once.
+/// the components that change. Also applies `encryption` and `hardening`. A component that does not start gets its previous settings back. Also corrects Flannel's addresses. Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:\n  quorate tune -f demo.yaml")]
 pub struct Arguments {
@@ -52,7 +52,9 @@ pub(super) async fn of_cluster(
         let maintenance = seen.host(node).and_then(|facts| facts.maintenance.get());
         maintenance.is_ok_and(|maintenance| maintenance.restarts_pods)
     });
+    let encrypts = pending::encryption(&intent.spec, &seen).is_some();
     if intent.spec.timers.is_empty()
+        && !encrypts
         && intent.spec.settings.is_empty()
         && !has_to_roll_back
         && pending::flannel(&intent.spec, &seen).is_none()
@@ -72,13 +74,22 @@ pub(super) async fn of_cluster(
         )
         .hint("run the command again when all etcd members have run for five minutes")
     })?;
-    verb::run(
+    let intent = Intent { goal, ..intent };
+    let planning = quorate_plan::plan(&intent, &seen);
+    if !encrypts || !planning.plan.is_empty() || !planning.refused.is_empty() {
+        verb::run(verb, cluster, &intent, &world, console, reach).await?;
+        if !encrypts || verb.plan_only {
+            return Ok(());
+        }
+    }
+    verb.check_unsaved("tune", console)?;
+    Box::pin(encryption::change(
         verb,
         cluster,
-        &Intent { goal, ..intent },
-        &world,
+        false,
+        &Default::default(),
         console,
         reach,
-    )
+    ))
     .await
 }

@@ -71,9 +71,9 @@ pub struct Arguments {
     verb: verb::VerbArguments,
 }
 
-/// Where the backup before an upgrade goes.
+/// Where the backups of an operation go.
 #[derive(Debug, Default, Args)]
-struct BackupArguments {
+pub(super) struct BackupArguments {
     #[command(flatten)]
     directory: DirectoryArgument,
     #[command(flatten)]
@@ -81,7 +81,7 @@ struct BackupArguments {
 }
 
 impl BackupArguments {
-    fn of(&self, cluster: &ClusterFile) -> Result<Destination, Failure> {
+    pub(super) fn of(&self, cluster: &ClusterFile) -> Result<Destination, Failure> {
         Ok(Destination {
             store: self.directory.store(cluster),
             recipients: self.recipients.named()?,
@@ -90,9 +90,9 @@ impl BackupArguments {
 }
 
 /// The folder for that backup, and the recipients that the command line names.
-struct Destination {
-    store: Store,
-    recipients: Vec<String>,
+pub(super) struct Destination {
+    pub(super) store: Store,
+    pub(super) recipients: Vec<String>,
 }
 
 pub(super) fn version(text: &str) -> Result<Version, &'static str> {

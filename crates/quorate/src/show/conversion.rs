@@ -34,6 +34,7 @@ pub fn status(file: &Path, intent: &Intent, seen: &Observation) -> Option<String
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Encrypt { .. }
         | Goal::Drill
         | Goal::PlanUpgrade
         | Goal::UpgradeEtcd { .. }

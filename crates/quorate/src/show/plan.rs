@@ -35,6 +35,7 @@ pub fn expected(plan: &Plan, goal: &Goal, seen: &Observation) -> Option<Vec<Expe
         | Goal::RenewCertificates { .. }
         | Goal::Reboot { .. }
         | Goal::Defragment { .. }
+        | Goal::Encrypt { .. }
         | Goal::Drill
         | Goal::PlanUpgrade
         | Goal::UpgradeEtcd { .. }

@@ -14,6 +14,8 @@ mod staged;
 mod takeover;
 mod unpacked;
 
+pub(super) use addons::unfinished;
+
 use std::{collections::BTreeMap, path::PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};

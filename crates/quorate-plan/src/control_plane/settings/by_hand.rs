@@ -1,4 +1,4 @@
-//! Arguments of the API server that name a file with secrets. The cluster file cannot have them, so owners add them to the manifests, and new
+//! Arguments of the API server that name a file with secrets. The cluster file cannot have them, so owners or `quorate encryption` add them to the manifests, and new
 //! control-plane nodes inherit them from there. Quorate never learns the content of the files. Start at [`ByHand::of`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{API_SERVER, Component};
-use crate::control_plane::manifest::{Manifest, SYSTEM_MOUNTS};
+use crate::control_plane::{
+    encryption,
+    manifest::{Manifest, SYSTEM_MOUNTS},
+};
 
 /// The arguments that name a file with secrets.
 pub const SECRET_FILES: [&str; 2] = ["encryption-provider-config", "token-auth-file"];
@@ -39,6 +42,10 @@ impl ByHand {
             let Some(path) = manifest.flag(name) else {
                 continue;
             };
+            if encryption::is_managed(path) {
+                found.arguments.insert(name.to_owned(), path.to_owned());
+                continue;
+            }
             let has_it = |mount: &&String| {
                 let rest = path.strip_prefix(mount.as_str());
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -59,6 +66,20 @@ impl ByHand {
             found.arguments.insert(RELOAD.to_owned(), value.to_owned());
         }
         Some(found)
+    }
+
+    /// The path of the encryption configuration, if Quorate manages it.
+    pub fn managed_encryption(&self) -> Option<&str> {
+        let path = self.arguments.get(encryption::FLAG).map(String::as_str);
+        path.filter(|path| encryption::is_managed(path))
+    }
+
+    /// The same with the encryption configuration at this path, if there is one.
+    #[must_use]
+    pub(crate) fn with_encryption(mut self, path: Option<&str>) -> Self {
+        let argument = path.map(|path| (encryption::FLAG.to_owned(), path.to_owned()));
+        self.arguments.extend(argument);
+        self
     }
 
     /// Whether the owner has added nothing.

@@ -1,6 +1,6 @@
 //! Collects the API server's files with those that they refer to, and refuses secrets in them. Start at [`SettingsSpec::load`].
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use quorate_base::escape;
 use serde_json::Value;
@@ -62,7 +62,8 @@ impl SettingsSpec {
         invalid: impl Fn(String) -> E,
     ) -> Result<(), E> {
         let mut open: Vec<(String, Option<String>)> = self.sources.clone().into_iter().collect();
-        let mut files = BTreeMap::new();
+        // It has the files that come with Quorate.
+        let mut files = self.components.of(API_SERVER).files.clone();
         while let Some((path, kind)) = open.pop() {
             let invalid = |why: &str| invalid(format!("`{}`: {why}", escape::line(&path)));
             let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -185,6 +186,8 @@ fn visit(key: &str, value: &mut Value, named: &mut Vec<String>) -> Result<(), St
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     fn load(user: &str) -> Result<BTreeMap<String, String>, String> {

@@ -137,6 +137,8 @@ impl Convergence<'_> {
             handed.collect(),
         );
 
+        self.create_key(draft, initial_members);
+
         let members: BTreeSet<Peer> = bootstrap.nodes.iter().map(|node| self.peer(node)).collect();
         let mut steps = Vec::new();
         for peer in members

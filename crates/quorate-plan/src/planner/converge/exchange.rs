@@ -205,6 +205,8 @@ impl Convergence<'_> {
         for refusal in self.swapping(joining_nodes)?.into_iter().chain(untested) {
             draft.refuse(refusal);
         }
+        // The files that the manifests name are compared too.
+        self.copy_keys(draft, joining_nodes);
         let rendered = |node: &NodeName| {
             HostState::ManifestsRendered(state::ManifestsRendered {
                 settings: self.settings.clone(),
@@ -220,7 +222,7 @@ impl Convergence<'_> {
             Status::Differs(_) | Status::Unknown(_) => false,
         };
         for (node, step) in joining_nodes.iter().zip(&dry_runs) {
-            if is_satisfied(step) {
+            if is_satisfied(step) && !draft.copies_keys_to(node) {
                 guard::like_the_control_plane_nodes(self.seen, node, &self.intent.accepted)?;
             }
         }

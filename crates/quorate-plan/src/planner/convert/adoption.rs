@@ -188,6 +188,7 @@ pub fn assess_existing(intent: &Intent, seen: &Observation) -> Adoption {
     );
     let replace = nodes.flat_map(|node| refused(Goal::replace(intent, node, None, &seen)));
     let renew = Goal::RenewCertificates {
+        cas: false,
         nodes: BTreeSet::new(),
         within_days: 90,
         signed: Default::default(),

@@ -6,7 +6,7 @@ use super::is_new;
 use crate::{
     Intent, NodeName, Observation, Refusal,
     backup::BackupDescription,
-    control_plane::{manifest::Manifest, restore::Restore, settings::API_SERVER},
+    control_plane::{manifest::Manifest, restore::Restore},
     primitives::{image::minor_version, version::Version},
 };
 
@@ -104,13 +104,11 @@ fn minor(version: &str) -> Option<u32> {
     Version::parse(version).map(|version| version.minor())
 }
 
-/// Checks the versions and the encryption keys in the manifests that the members have, or will get.
+/// Checks the versions in the manifests that the members have, or will get.
 pub(super) fn members_fit(
     members: &BTreeMap<&NodeName, BTreeMap<String, Manifest>>,
     backup: &BackupDescription,
 ) -> Result<(), Refusal> {
-    let encryption =
-        |manifests: &BTreeMap<String, Manifest>| manifests.get(API_SERVER)?.encryption_at_rest();
     for (&node, manifests) in members {
         for (name, own) in manifests {
             // A node that the upgrade had not reached ran with this data. Only etcd's data may have become too new for it.
@@ -123,23 +121,6 @@ pub(super) fn members_fit(
             {
                 same(&format!("{name} on {node}"), &saved.image, &own.image)?;
             }
-        }
-        let Some(own) = encryption(manifests) else {
-            continue;
-        };
-        let saved = encryption(&backup.manifests)
-            .and_then(|saved| Some(("the backup".to_owned(), own.cannot_read_stored(&saved)?)));
-        let written = || {
-            members.iter().find_map(|(writer, other)| {
-                Some((writer.to_string(), own.cannot_read(&encryption(other)?)?))
-            })
-        };
-        if let Some((writer, what)) = saved.or_else(written) {
-            return Err(Refusal::EncryptionDiffers {
-                node: node.clone(),
-                writer,
-                what,
-            });
         }
     }
     Ok(())

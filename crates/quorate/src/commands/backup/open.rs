@@ -137,8 +137,9 @@ impl Encrypted {
         let plain = self
             .decrypt()
             .map_err(|error| unopened(Exit::Usage, &self.path, &error))?;
-        let contents = archive::read(plain, None)
+        let mut contents = archive::read(plain, None)
             .map_err(|error| unopened(Exit::Usage, &self.path, &error))?;
+        quorate_backup::authority::identify(&mut contents.description, &contents.authority_files);
         let source = RestoreSource {
             snapshot_bytes: contents.description.summary.snapshot_bytes,
             open: Arc::new(move || self.decrypt()),
@@ -155,6 +156,7 @@ impl Encrypted {
             Ok(archive::Contents {
                 description,
                 entries,
+                ..
             }) => {
                 let summary = &description.summary;
                 let snapshot = Some((summary.snapshot_bytes, summary.snapshot_sha256.clone()));
