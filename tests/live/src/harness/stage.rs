@@ -242,6 +242,9 @@ impl Stage {
         self.settle_in(subnet, &file)?;
         self.without_backups(&file)?;
         self.with_balancer_host(&file)?;
+        // Scenarios turn it on themselves, or give the cluster an owner's configuration.
+        let text = fs::read_to_string(&file)?.replace("\nencryption: true\n", "\n");
+        fs::write(&file, text)?;
         Ok(file)
     }
 

@@ -247,7 +247,7 @@ fn install(stage: &mut Stage) -> Result<()> {
     packages::check_program(stage)
 }
 
-/// Runs `quorate init`, and edits what differs at this site: addresses, the SSH key, no DNS, and mirrors instead of the internet. Turns encryption on.
+/// Runs `quorate init`, and edits what differs at this site: addresses, the SSH key, no DNS, and mirrors instead of the internet.
 pub fn cluster_file(
     stage: &mut Stage,
     hosts: &Bare,
@@ -268,7 +268,6 @@ pub fn cluster_file(
     stage.succeed(&[&init[..], &["--kubernetes", &kubernetes, &file]].concat())?;
     let text = fs::read_to_string(&file)?.replace("192.0.2.", NETWORK);
     let text = text.replace("  port: 6443\n", "  port: 6443\n  hostsFile: managed\n");
-    let text = text + "encryption: true\n";
     fs::write(&file, for_this_site(text, hosts, repositories, registry)?)?;
     Ok(file)
 }

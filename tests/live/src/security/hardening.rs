@@ -86,7 +86,11 @@ fn renews_a_serving_certificate(stage: &mut Stage, cluster: &Cluster) -> Result<
         hosts.run(worker, &request)?
     );
     let short = hosts.run("cp-1", &sign)?;
-    hosts.run(worker, &format!("printf %s '{short}' >{SERVING}.crt"))?;
+    // Both names are links to one file.
+    let install = format!(
+        "key=$(openssl pkey -in {SERVING}.key); printf '%s%s\\n' '{short}' \"$key\" >{SERVING}.crt"
+    );
+    hosts.run(worker, &install)?;
     stage.tell(cluster.name, Happened::ByHand);
 
     let others = || {
