@@ -8,13 +8,16 @@ use std::{
 };
 
 use quorate_backup::{archive, authority};
-use quorate_plan::{control_plane::adopted::CERTIFICATES, observation::Manifest};
+use quorate_plan::{
+    control_plane::{adopted::CERTIFICATES, encryption::Encryption, settings::API_SERVER},
+    observation::Manifest,
+};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::{
     error::ActionError,
-    facts::{KUBECONFIGS, LEAVES},
+    facts::{self, KUBECONFIGS, LEAVES},
     seal::CA_FILES,
     system::{
         durable::{self, FILE_BYTES_MAX, FileError},
@@ -62,6 +65,36 @@ pub(super) fn to_back_up(
         }
     }
     Ok(files)
+}
+
+/// Copies Quorate's encryption configuration into `folder`, and returns the name of the copy in the archive and its path. Call it after the snapshot:
+/// a rotation may drop a key while the archive is written.
+///
+/// # Errors
+/// If the keys are no longer those in `manifests`, which are from before the snapshot.
+pub(super) fn pin_keys(
+    paths: &Paths,
+    manifests: &BTreeMap<String, Manifest>,
+    folder: &Path,
+) -> Result<Option<(String, PathBuf)>, ActionError> {
+    let of = |manifests: &BTreeMap<String, Manifest>| {
+        let own = manifests.get(API_SERVER)?.encryption_at_rest();
+        own.filter(Encryption::is_managed)
+    };
+    let before = of(manifests);
+    let mut pinned = None;
+    if let Some(Encryption { file, .. }) = &before {
+        let (text, copy) = (durable::read(&paths.at(file))?, folder.join("keys"));
+        durable::write(&copy, &Zeroizing::new(text.unwrap_or_default()), 0o600)?;
+        pinned = Some((format!("{}{file}", archive::FILES), copy));
+    }
+    if of(&facts::manifests(paths)?) != before {
+        return Err(ActionError::new(
+            "the encryption keys have changed during the snapshot",
+            "take the backup again",
+        ));
+    }
+    Ok(pinned)
 }
 
 /// Collects the regular files below a path. It follows links, except those to the folders `above`.
@@ -213,6 +246,33 @@ mod tests {
         for text in [current, earlier] {
             assert_eq!(encryption_keys(text.as_bytes()).len(), 1);
         }
+    }
+
+    #[test]
+    fn a_backup_has_the_keys_of_its_snapshot() {
+        let machine = crate::testing::machine();
+        let (paths, folder) = (&machine.paths, tempfile::tempdir().unwrap());
+        let file = "/etc/kubernetes/pki/quorate-encryption.yaml";
+        let pod = serde_json::json!({ "metadata": { "name": API_SERVER }, "spec": {
+            "containers": [{
+                "image": "i",
+                "command": ["c", format!("--encryption-provider-config={file}")],
+                "volumeMounts": [{ "name": "k8s-certs", "mountPath": CERTIFICATES }],
+            }],
+            "volumes": [{ "name": "k8s-certs", "hostPath": { "path": CERTIFICATES } }],
+        } });
+        let unencrypted = facts::manifests(paths).unwrap();
+        assert_eq!(pin_keys(paths, &unencrypted, folder.path()).unwrap(), None);
+        write(paths, "manifests/kube-apiserver.yaml", &pod.to_string());
+        machine.write(file, encryption(&["b2xk"]));
+        assert!(pin_keys(paths, &unencrypted, folder.path()).is_err());
+
+        let old = facts::manifests(paths).unwrap();
+        let (name, copy) = pin_keys(paths, &old, folder.path()).unwrap().unwrap();
+        machine.write(file, encryption(&["bmV3"]));
+        assert_eq!(name, format!("files{file}"));
+        assert_eq!(fs::read_to_string(copy).unwrap(), encryption(&["b2xk"]));
+        assert!(pin_keys(paths, &old, folder.path()).is_err());
     }
 
     #[test]

@@ -150,12 +150,14 @@ impl Taken {
             removal::remove_folder(&scratch)?;
             let (source, snapshot, members) =
                 save(paths, &programs, origin, &data, &folder, say).await?;
+            let keys = files::pin_keys(paths, manifests, &folder.path)?;
             say("restoring it into a temporary etcd");
             // Saving has verified the checksum from the disk.
             programs
                 .restore(&path, &scratch, &["--skip-hash-check".into()])
                 .await?;
             let mut files = files::to_back_up(paths, manifests, say)?;
+            files.extend(keys);
             let verify = async |etcd: &Client| {
                 let (revision, keys) = count_keys(etcd).await?;
                 if !has_content(etcd, &source).await? {

@@ -438,6 +438,9 @@ impl<'a> Conversion<'a> {
             .collect();
         self.convergence
             .exchange(draft, first, joining_nodes, Vec::new())?;
+        // New API servers verify the kubelets if the first one does.
+        let nodes = self.foreign.intent.spec.control_plane.keys();
+        self.convergence.secure(draft, first, nodes);
         spread_dns(self.foreign, draft);
         Ok(())
     }

@@ -341,7 +341,8 @@ fn homes(foreign: &Foreign<'_>, note: &mut impl FnMut(&str, String)) -> Result<(
 fn files(foreign: &Foreign<'_>, note: &mut impl FnMut(&str, String)) -> Result<(), Missing> {
     let manifests = foreign.facts.manifests.get()?;
     if let Some(server) = manifests.get("kube-apiserver") {
-        let named: Vec<&str> = server.files.keys().map(String::as_str).collect();
+        let mut named: Vec<&str> = server.files.keys().map(String::as_str).collect();
+        named.retain(|path| server.managed_encryption() != Some(path));
         if !named.is_empty() {
             let joining_nodes = foreign.intent.spec.control_plane.keys();
             let joining_nodes = joining_nodes.filter(|node| !foreign.voters.contains(*node));
