@@ -15,8 +15,12 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::{
-    ANSWER_WITHIN, Act, Work, cluster_config::PROXY_PODS, config_map, kubelet, own_api, required,
-    static_pods::HEALTHY_WITHIN, unloaded, upgrade::unfinished,
+    ANSWER_WITHIN, Act, Work,
+    cluster_config::PROXY_PODS,
+    config_map, kubelet, own_api, required,
+    static_pods::{self, HEALTHY_WITHIN},
+    unloaded,
+    upgrade::unfinished,
 };
 use crate::{
     error::ActionError,
@@ -154,16 +158,26 @@ impl Act for state::CasLoaded {
             let action = HostState::from(self.clone()).to_string();
             return Err(Refusal::Unpermitted { action }.into());
         }
-        if has_etcd && unloaded::read(work.paths)?.readers.contains("etcd") {
-            unloaded::restart(work, &["etcd", API_SERVER], |_| Some(())).await?;
+        // A kubelet that has not reached the API since its start never stops the pod of a changed manifest.
+        let pods = ["etcd", API_SERVER];
+        let restarts_pods = has_etcd && unloaded::read(work.paths)?.readers.contains("etcd");
+        if restarts_pods && locks_out_etcd(work.seen, work.node) {
+            let killed = static_pods::kill(work, &pods).await?;
+            // A new kubelet has forgotten its back-off.
+            kubelet::restart(work, HEALTHY_WITHIN).await?;
+            for pod in pods {
+                static_pods::wait_until_healthy(work, pod, &killed).await?;
+            }
+        } else {
+            kubelet::restart(work, HEALTHY_WITHIN).await?;
+            if restarts_pods {
+                unloaded::restart(work, &pods, |_| Some(())).await?;
+            }
         }
-        unloaded::edit(work.paths, |record| {
-            record.readers.remove("etcd");
-            record.etcd_ca_not_after = None;
-        })?;
-        kubelet::restart(work, HEALTHY_WITHIN).await?;
         Ok(unloaded::edit(work.paths, |record| {
-            _ = record.readers.remove(KUBELET)
+            record.readers.remove("etcd");
+            record.readers.remove(KUBELET);
+            record.etcd_ca_not_after = None;
         })?)
     }
 }

@@ -97,7 +97,23 @@ pub(super) async fn switch(work: &Work<'_>, texts: &Manifests) -> Result<(), Act
     Ok(durable::remove(&record)?)
 }
 
-async fn wait_until_healthy(
+/// Kills the containers of these pods, which serve nobody. The kubelet starts them again. Returns their IDs.
+pub(super) async fn kill(work: &Work<'_>, pods: &[&str]) -> Result<BTreeSet<String>, ActionError> {
+    let mut killed = BTreeSet::new();
+    for pod in pods {
+        let created = containers::created(work.tools, pod, work.node).await?;
+        for id in &created & &containers::running(work.tools).await? {
+            work.progress.say(format!("restarting {pod}"));
+            // It may have ended at this moment.
+            let _ = containers::signal(work.tools, &id, "SIGKILL").await;
+            killed.insert(id);
+        }
+    }
+    Ok(killed)
+}
+
+/// Waits until a pod is healthy without the containers `old`.
+pub(super) async fn wait_until_healthy(
     work: &Work<'_>,
     pod: &str,
     old: &BTreeSet<String>,

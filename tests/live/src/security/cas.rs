@@ -87,10 +87,9 @@ pub fn expired(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let all = [&[BALANCER][..], &cluster.nodes()].concat();
     all.iter().try_for_each(|host| hosts.power_off(host))?;
     all.iter().try_for_each(|host| hosts.power_on(host))?;
-    let is_locked_out = format!(
-        "pgrep -x etcd; openssl s_client -connect 127.0.0.1:2379 -CAfile {PKI}/etcd/ca.crt </dev/null 2>&1 | grep -q 'has expired'
-         ! env {ETCDCTL} --command-timeout 1s endpoint health"
-    );
+    // The members reject each other's certificates, and etcd answers no client before it has a quorum.
+    let is_locked_out =
+        format!("pgrep -x etcd && ! env {ETCDCTL} --command-timeout 1s endpoint health");
     stage.wait("etcd runs, and serves no client", WITHIN, |_| {
         let mut nodes = cluster.control_plane.iter();
         nodes.all(|node| hosts.holds(node, &is_locked_out))
