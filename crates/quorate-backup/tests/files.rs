@@ -15,6 +15,7 @@ use std::{
 use quorate_backup::{
     Hashed,
     archive::{self, ArchiveError, Contents},
+    authority,
     keys::{self, Identities},
     store::{self, Record, Store},
 };
@@ -67,6 +68,52 @@ fn an_extracted_archive_passes_sha256sum() {
     assert!(checked.unwrap().success());
     let again = archive::read(plain().as_slice(), Some(&into));
     assert!(matches!(again, Err(ArchiveError::Write(..))));
+}
+
+/// Two certificates of one new key, with different serial numbers.
+fn signed_twice() -> [String; 2] {
+    let key = rcgen::KeyPair::generate().unwrap();
+    [1u64, 2].map(|serial| {
+        let mut certificate = rcgen::CertificateParams::default();
+        certificate.serial_number = Some(serial.into());
+        certificate.self_signed(&key).unwrap().pem()
+    })
+}
+
+/// The digests in [`description`] stand for those of whole certificates, which earlier releases have recorded.
+#[test]
+fn a_backup_from_before_a_renewal_belongs_to_the_re_signed_cas() {
+    let sets = BTreeMap::from(authority::PUBLIC.map(|name| (name, signed_twice())));
+    let folder = tempfile::tempdir().unwrap();
+    let snapshot = folder.path().join("snapshot");
+    fs::write(&snapshot, [0; 4128]).unwrap();
+    let mut files = BTreeMap::from([(archive::SNAPSHOT.to_owned(), snapshot)]);
+    for (name, [before, _]) in &sets {
+        let path = folder.path().join(name.replace('/', "-"));
+        fs::write(&path, before).unwrap();
+        files.insert(format!("files/etc/kubernetes/pki/{name}"), path);
+    }
+    let mut out = Vec::new();
+    archive::write(&mut out, &description(), &files).unwrap();
+
+    let mut contents = archive::read(out.as_slice(), None).unwrap();
+    authority::identify(&mut contents.description, &contents.authority_files);
+    let renewed = |name: &str| Some(sets[name][1].as_bytes());
+    let identified = contents.description;
+    assert_eq!(identified.authority, authority::of_set(renewed));
+    assert_eq!(
+        identified.cluster_ca,
+        renewed("ca.crt").and_then(authority::of_file)
+    );
+
+    let [foreign, _] = signed_twice();
+    for replaced in authority::PUBLIC {
+        let other = authority::of_set(|name| {
+            let own = (name != replaced).then(|| renewed(name)).flatten();
+            own.or(Some(foreign.as_bytes()))
+        });
+        assert_ne!(identified.authority, other, "{replaced}");
+    }
 }
 
 /// Where a tar file has the content of its files.
