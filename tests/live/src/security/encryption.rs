@@ -102,6 +102,9 @@ pub fn rotate(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
         "the new node has both keys",
         given.contains(&old) && given.contains(&new),
     );
+    // The archive has the node's earlier keys with its earlier data. Its owner deletes it.
+    let archive = "stat -c %a /var/lib/quorate/aside | grep -x 700 && rm -r /var/lib/quorate/aside";
+    cluster.check_on(stage, "cp-2", "only root reads the archive", archive);
     is_unfinished(stage, cluster)?;
 
     parts.push(("the rotation continues", load.now()));
