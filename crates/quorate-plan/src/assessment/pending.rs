@@ -99,7 +99,7 @@ pub fn encryption(spec: &Spec, seen: &Observation) -> Option<Pending> {
     match State::of(spec, seen).ok()? {
         State::Off if spec.settings.encrypts => Some(Pending::Encryption),
         State::Unfinished(_) => Some(Pending::KeyChange),
-        State::Off | State::On(_) | State::Owner | State::Kms | State::Differs(_) => None,
+        State::Off | State::On(_) | State::Owner | State::Kms | State::Differs { .. } => None,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Goal, Intent, Missing, NodeName, Observation, Refusal, Spec,
+    Goal, Intent, Missing, NodeName, Observation, Spec,
     control_plane::{
         adopted::CERTIFICATES,
         encryption::{Encryption, FILE, Pass, own_key},
@@ -26,7 +26,14 @@ pub enum State {
     /// The configuration uses a key management service.
     Kms,
     /// An API server cannot read what another one stores.
-    Differs(Refusal),
+    Differs {
+        /// Its host.
+        node: NodeName,
+        /// The other host.
+        writer: NodeName,
+        /// The objects and their key.
+        what: String,
+    },
 }
 
 /// The manifest of a host's API server. `None`: it has none, or was not observed.
@@ -66,14 +73,10 @@ impl State {
             return Err(Missing::not_looked("the manifest of an API server"));
         }
         for (&node, own) in &all {
-            for (writer, other) in &all {
+            for (&writer, other) in &all {
                 if let Some(what) = own.cannot_read(other) {
-                    let (node, writer) = (node.clone(), writer.to_string());
-                    return Ok(Self::Differs(Refusal::EncryptionDiffers {
-                        node,
-                        writer,
-                        what,
-                    }));
+                    let (node, writer) = (node.clone(), writer.clone());
+                    return Ok(Self::Differs { node, writer, what });
                 }
             }
         }

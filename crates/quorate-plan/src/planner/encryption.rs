@@ -54,7 +54,10 @@ pub(super) fn add(
         why: why.to_owned(),
     };
     match State::of(spec, seen)? {
-        State::Differs(refusal) => return Err(refusal),
+        State::Differs { node, writer, what } => {
+            let writer = writer.to_string();
+            return Err(Refusal::EncryptionDiffers { node, writer, what });
+        }
         State::Kms => return Err(not_managed("a key management service has them")),
         State::Owner if !takes_over => {
             return Err(not_managed(

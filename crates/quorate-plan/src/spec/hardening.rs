@@ -91,6 +91,16 @@ mod tests {
     }
 
     #[test]
+    fn hardening_implies_the_two_other_keys() {
+        let all = "
+encryption: true                        # Secrets are encrypted in etcd
+kubelet: { servingCertificates: true }  # metrics-server can verify kubelets
+hardening: true                         # both, and twelve CIS controls
+";
+        assert_eq!(settings(all).unwrap(), settings("hardening: true").unwrap());
+    }
+
+    #[test]
     fn the_files_own_arguments_and_policy_take_precedence() {
         let mut plain = settings("hardening: true").unwrap();
         assert!(plain.encrypts && plain.signs_kubelets);

@@ -249,7 +249,7 @@ async fn status(
         State::Unfinished(key) => ("unfinished", Some(key), format!("the change to the key {key} is unfinished: `quorate encryption rotate` continues it")),
         State::Owner => ("owner", None, "Quorate has not written this configuration: `quorate encryption rotate --take-over` replaces it".to_owned()),
         State::Kms => ("kms", None, "a key management service has the keys, and Quorate leaves them alone".to_owned()),
-        State::Differs(refusal) => ("differs", None, format!("{refusal}: see `quorate explain encryption-differs`")),
+        State::Differs { node, writer, what } => ("differs", None, format!("the API server of {node} could not read what {writer} stores: {what}: see `quorate explain encryption-differs`")),
     };
     if arguments.output.output == Output::Json {
         let nodes = nodes.iter().map(|(node, own)| {
@@ -285,7 +285,7 @@ async fn status(
         }
     }
     match state {
-        State::Unfinished(_) | State::Differs(_) => Err(Failure::silent(Exit::Degraded)),
+        State::Unfinished(_) | State::Differs { .. } => Err(Failure::silent(Exit::Degraded)),
         State::Off | State::On(_) | State::Owner | State::Kms => Ok(()),
     }
 }
