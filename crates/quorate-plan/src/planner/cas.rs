@@ -112,7 +112,18 @@ pub(super) fn add(
     passes::add(intent, seen, draft, &restarts)?;
 
     certificates::workers(intent, seen, draft, true);
-    let is_node = |node: &&NodeName| next_boot::has_joined(spec, seen, node);
+    // Until the API responds again, only the worker itself can tell.
+    let has_kubelet = |node: &NodeName| {
+        let kubeconfigs = seen
+            .host(node)
+            .ok()
+            .and_then(|facts| facts.kubeconfigs.get().ok());
+        kubeconfigs.is_some_and(|all| all.contains_key("kubelet.conf"))
+    };
+    let is_node = |node: &&NodeName| match seen.api() {
+        Ok(Some(_)) => next_boot::has_joined(spec, seen, node),
+        Ok(None) | Err(_) => has_kubelet(node),
+    };
     let workers = spec
         .workers
         .keys()

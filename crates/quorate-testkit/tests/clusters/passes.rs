@@ -2,11 +2,12 @@
 //! every stored Secret: `World::unreadable_secrets` is among the invariants.
 
 use quorate_plan::{
-    Goal, HostState, Intent, Refusal, Request,
+    Goal, HostState, Intent, Missing, Refusal, Request, Seen,
     assessment::{Health, assess},
     backup::BackupDescription,
     control_plane::{certificates::RENEWABLE, encryption::Pass, restore::Restore},
     derived::encryption::State,
+    plan,
     protocol::event::Verdict,
     step::Ensure,
 };
@@ -354,6 +355,24 @@ async fn cas_are_renewed_after_a_kill_at_any_effect() {
             assert!(machines.all(|one| one.disk.maintenance.unloaded.is_empty()));
         }
     }
+}
+
+/// A run only takes the steps that were approved, so they have to be in its first plan.
+#[tokio::test(start_paused = true)]
+async fn workers_are_planned_while_expired_cas_keep_the_api_down() {
+    let mut case = Case::new(false).await;
+    case.give_cas(-1);
+    case.intent.goal = renew_cas();
+    let mut seen = case.world.observe(&case.intent);
+    for api in seen.api.values_mut() {
+        *api = Seen::Unknown(Missing::no_answer("the API server", "connection refused"));
+    }
+    let planning = plan(&case.intent, &seen);
+    assert_eq!(planning.refused, []);
+    let mut steps = planning.plan.stages.iter().flat_map(|stage| &stage.steps);
+    assert!(steps.any(|step| {
+        matches!(&step.ensure, Ensure::Host(HostState::CasLoaded(loaded)) if loaded.node.name == node("w-1"))
+    }));
 }
 
 #[tokio::test(start_paused = true)]
