@@ -20,7 +20,7 @@ pub const OWN_API: &str = "kubectl --kubeconfig /etc/kubernetes/admin.conf --ser
 
 pub const WITHIN: Duration = Duration::from_secs(120);
 
-/// Local hosts, created without any of the keys about security. Between two scenarios it is healthy.
+/// Local hosts. Between two scenarios it is healthy.
 pub struct Cluster {
     pub name: &'static str,
     pub file: String,
@@ -37,14 +37,17 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Creates a cluster whose file has no other keys about security than those in `lines`.
     pub fn create(
         stage: &mut Stage,
         name: &'static str,
         subnet: &str,
         (control_plane_nodes, workers): (u8, u8),
         secrets: usize,
+        lines: &str,
     ) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, control_plane_nodes, workers)?;
+        fs::write(&file, fs::read_to_string(&file)? + lines)?;
         stage.succeed(&["apply", "--yes", "-f", &file])?;
         let api = Api::of(stage, &file, None)?;
         secrets::create(stage, &api, secrets)?;
@@ -63,7 +66,14 @@ impl Cluster {
 
     /// Three control-plane nodes and a worker, with 10,000 Secrets.
     pub fn with_many_secrets(stage: &mut Stage) -> Result<Self> {
-        Self::create(stage, "live-encryption", "172.31.171.0/24", (3, 1), 10_000)
+        Self::create(
+            stage,
+            "live-encryption",
+            "172.31.171.0/24",
+            (3, 1),
+            10_000,
+            "",
+        )
     }
 
     pub fn nodes(&self) -> Vec<&'static str> {

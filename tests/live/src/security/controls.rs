@@ -70,7 +70,9 @@ fn effects(cluster: &Cluster, node: &str) -> Result<Vec<Control>> {
         );
         all.push((
             format!("the {component} has no /debug/pprof"),
-            format!("{get} /healthz; {get} /debug/pprof/cmdline 2>&1 | grep NotFound"),
+            format!(
+                "{get} /healthz; {get} '/debug/pprof/threadcreate?debug=1' 2>&1 | grep NotFound"
+            ),
         ));
     }
     let name = format!("audited-{}", Load::unix_ms());

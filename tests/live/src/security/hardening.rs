@@ -22,7 +22,18 @@ use crate::{
 
 /// Three control-plane nodes and a worker, not yet hardened.
 pub fn create(stage: &mut Stage) -> Result<Cluster> {
-    Cluster::create(stage, "live-hardened", "172.31.172.0/24", (3, 1), 20)
+    create_with(stage, "")
+}
+
+/// The same hosts, hardened from the start.
+pub fn create_hardened(stage: &mut Stage) -> Result<Cluster> {
+    let cluster = create_with(stage, "\nhardening: true\n")?;
+    is_hardened(stage, &cluster)?;
+    Ok(cluster)
+}
+
+fn create_with(stage: &mut Stage, lines: &str) -> Result<Cluster> {
+    Cluster::create(stage, "live-hardened", "172.31.172.0/24", (3, 1), 20, lines)
 }
 
 /// Runs the scenario `hardening`.
@@ -33,13 +44,11 @@ pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     is_hardened(stage, cluster)?;
     stage.succeed(&["check", "-f", file])?;
     let backup = restore::create(stage, file)?;
-    stage.succeed(&["backup", "verify", &backup])?;
-    renews_a_serving_certificate(stage, cluster)
+    stage.succeed(&["backup", "verify", &backup]).map(drop)
 }
 
 /// Runs the scenario `hardened-replace`. The hosts are new, so nothing is left over from `tune`.
 pub fn replace(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    cluster.turn_on(stage, "hardening")?;
     let file = &cluster.file;
     cluster.control_plane[2] = "cp-4";
     want(stage, file, &cluster.control_plane)?;
@@ -57,7 +66,6 @@ pub fn replace(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
 
 /// Runs the scenario `hardened-upgrade`.
 pub fn upgrade(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    cluster.turn_on(stage, "hardening")?;
     let (file, hosts) = (&cluster.file, &cluster.hosts);
     let key = keys::first(hosts, "cp-1")?;
     name_version(stage, file, NEW)?;
@@ -75,14 +83,14 @@ fn is_hardened(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
     has_nothing_to_do(stage, &["tune", "--yes", "-f", &cluster.file])
 }
 
-/// The worker's certificate has 30 days left. `certs renew` replaces it, and no other.
-fn renews_a_serving_certificate(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
+/// Runs the scenario `serving-certificate`. The worker's certificate has 60 days left. `certs renew` replaces it, and no other.
+pub fn renew(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
     let (hosts, worker) = (&cluster.hosts, cluster.workers[0]);
     let request = format!(
         "openssl x509 -x509toreq -in {SERVING}.crt -signkey {SERVING}.key -copy_extensions copy"
     );
     let sign = format!(
-        "cd /etc/kubernetes/pki; echo '{}' | openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial 7 -days 30 -copy_extensions copy",
+        "cd /etc/kubernetes/pki; echo '{}' | openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial 7 -days 60 -copy_extensions copy",
         hosts.run(worker, &request)?
     );
     let short = hosts.run("cp-1", &sign)?;

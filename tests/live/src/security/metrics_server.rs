@@ -27,7 +27,6 @@ const NODE: &str = "cp-1";
 
 /// Runs the scenario `metrics-server`.
 pub fn run(stage: &mut Stage, cluster: &mut Cluster) -> Result<()> {
-    cluster.turn_on(stage, "hardening")?;
     let (api, import) = (&cluster.api, format!("{IMPORT} -"));
     let mut ssh = stage.command(&["local", "ssh", NODE, "-f", &cluster.file, "--", &import]);
     let output = finish_with(&mut ssh, File::open(build()?)?.into())?;

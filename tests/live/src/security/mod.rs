@@ -55,23 +55,28 @@ pub const CHAINS: &[Chain] = &[
         scenarios: &[
             Scenario {
                 name: "hardening",
-                about: "a running cluster gets twelve CIS controls, and a kubelet's serving certificate is renewed",
+                about: "a running cluster gets twelve CIS controls",
                 run: |stage| stage.shared(hardening::create, hardening::run),
+            },
+            Scenario {
+                name: "serving-certificate",
+                about: "`certs renew` replaces the serving certificate of one kubelet",
+                run: |stage| stage.shared(hardening::create_hardened, hardening::renew),
             },
             Scenario {
                 name: "metrics-server",
                 about: "metrics-server verifies the serving certificates of all kubelets",
-                run: |stage| stage.shared(hardening::create, metrics_server::run),
+                run: |stage| stage.shared(hardening::create_hardened, metrics_server::run),
             },
             Scenario {
                 name: "hardened-replace",
                 about: "new hosts replace a control-plane node and the worker, and get the controls",
-                run: |stage| stage.shared(hardening::create, hardening::replace),
+                run: |stage| stage.shared(hardening::create_hardened, hardening::replace),
             },
             Scenario {
                 name: "hardened-upgrade",
                 about: "controls and encryption outlast a patch upgrade",
-                run: |stage| stage.shared(hardening::create, hardening::upgrade),
+                run: |stage| stage.shared(hardening::create_hardened, hardening::upgrade),
             },
         ],
     },

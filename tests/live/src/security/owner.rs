@@ -17,7 +17,7 @@ const RESOURCES: [&str; 2] = ["secrets", "configmaps"];
 
 /// Runs the scenario `encryption-take-over`.
 pub fn run(stage: &mut Stage) -> Result<()> {
-    let cluster = &Cluster::create(stage, "live-take-over", "172.31.173.0/24", (1, 0), 20)?;
+    let cluster = &Cluster::create(stage, "live-take-over", "172.31.173.0/24", (1, 0), 20, "")?;
     let (file, hosts) = (&cluster.file, &cluster.hosts);
     let owners = encrypt_on(stage, hosts, file, &[NODE], &RESOURCES.join(", "))?;
     // The ConfigMaps of the cluster stay unencrypted, so etcd has both forms.
