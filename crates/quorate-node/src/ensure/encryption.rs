@@ -220,7 +220,7 @@ pub(super) fn add_keys_of(
         .as_ref();
     let differs = merged
         .own_writer()
-        .filter(|_| merged.rules != saved.encryption.rules);
+        .filter(|_| merged.rules != saved.encryption.rules || merged != own.encryption);
     if let Some(key) = begun.map(|change| change.key.as_str()).or(differs) {
         record(paths, key, false)?;
         // The restored database has not been defragmented for this key.

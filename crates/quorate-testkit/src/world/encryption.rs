@@ -81,7 +81,9 @@ impl Disk {
         };
         let merged = own.reading(&saved);
         let begun = self.maintenance.key_change.take().map(|change| change.key);
-        let differs = merged.own_writer().filter(|_| merged.rules != saved.rules);
+        let differs = merged
+            .own_writer()
+            .filter(|_| merged.rules != saved.rules || merged != own);
         if let Some(key) = begun.as_deref().or(differs) {
             self.record_change(key, false);
             self.maintenance.completed = None;
