@@ -12,7 +12,7 @@ use x509_parser::pem::Pem;
 /// The public files of the CA set, below the folder of the certificates. The first one is the cluster's CA.
 pub const PUBLIC: [&str; 4] = ["ca.crt", "front-proxy-ca.crt", "etcd/ca.crt", "sa.pub"];
 
-/// The public key of each certificate in a text. Any other block stands for itself.
+/// The public key of each certificate in a text. Any other block is returned whole.
 pub fn public_keys(pem: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
     blocks.map(|block| {

@@ -157,7 +157,7 @@ pub(super) async fn rewrite(
                 ),
                 rejections
                     .pop()
-                    .unwrap_or_else(|| "no object of the API leads to them".to_owned()),
+                    .unwrap_or_else(|| "they belong to no object of the API".to_owned()),
                 "all keys stay until you have fixed or deleted these objects, and run the command again",
             ));
         } else {

@@ -97,7 +97,7 @@ pub(super) async fn switch(work: &Work<'_>, texts: &Manifests) -> Result<(), Act
     Ok(durable::remove(&record)?)
 }
 
-/// Kills the containers of these pods, which serve nobody. The kubelet starts them again. Returns their IDs.
+/// Kills the containers of these pods, which serve no client. The kubelet starts them again. Returns their IDs.
 pub(super) async fn kill(work: &Work<'_>, pods: &[&str]) -> Result<BTreeSet<String>, ActionError> {
     let mut killed = BTreeSet::new();
     for pod in pods {

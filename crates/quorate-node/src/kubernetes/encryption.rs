@@ -35,7 +35,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 impl Configuration {
-    /// Reads the file with this path on the host. The empty path stands for no encryption.
+    /// Reads the file with this path on the host. An empty path means no encryption.
     pub(crate) fn read(paths: &Paths, file: String) -> Result<Self, FileError> {
         if file.is_empty() {
             return Ok(Self::default());

@@ -73,7 +73,7 @@ pub struct Unloaded {
 }
 
 impl Unloaded {
-    /// Stands for `cluster-info` and the pods of the add-ons.
+    /// The entry for `cluster-info` and the pods of the add-ons.
     pub const ADDONS: &str = "add-ons";
 
     /// Whether nothing has to restart.
