@@ -105,6 +105,8 @@ async fn one_grows_to_three_by_learners() {
 }
 
 /// Asks m1 to add `n` until it refuses because too few members are connected. It notices a loss only some time after the kill.
+///
+/// m1 has to be the leader. A follower may respond before the leader has applied a change, and until then the leader drops the next one silently.
 async fn refused_as_unhealthy(lab: &Lab, n: u8) -> EtcdError {
     let m1 = lab.client(1);
     eventually(Duration::from_secs(20), "etcd notices the loss", || async {
@@ -126,6 +128,7 @@ async fn refused_as_unhealthy(lab: &Lab, n: u8) -> EtcdError {
 async fn adding_needs_a_majority_of_the_larger_cluster() {
     let Some(mut lab) = Lab::new() else { return };
     lab.bootstrap(&[1, 2, 3], &[]).await;
+    lab.lead(1, &[1, 2, 3]).await;
     let m1 = lab.client(1);
     // All three have been connected for 5 s, so etcd accepts the learner. The test removes it again.
     let learner = eventually(Duration::from_secs(20), "a learner is accepted", || async {
@@ -135,7 +138,6 @@ async fn adding_needs_a_majority_of_the_larger_cluster() {
     m1.member_remove(learner.id, SOON).await.unwrap();
     // Of four members (three and the new one, which counts as down) two are connected, but three are needed.
     lab.kill(3);
-    lab.leader(&[1, 2]).await;
     let refused = refused_as_unhealthy(&lab, 5).await;
     assert!(!refused.may_have_applied());
 }
@@ -145,10 +147,10 @@ async fn five_with_one_down_still_take_a_member() {
     let Some(mut lab) = Lab::new() else { return };
     let all = [1, 2, 3, 4, 5];
     lab.bootstrap(&all, &[]).await;
+    lab.lead(1, &all).await;
     lab.kill(5);
     let m1 = lab.client(1);
     // Of six members four are connected, which is a majority. Up to 3.6.10 and 3.5.29 etcd required all of them.
-    lab.leader(&[1, 2, 3, 4]).await;
     let learner = eventually(Duration::from_secs(20), "a learner is accepted", || async {
         m1.member_add_learner(&lab.peer_url(6), SOON).await.ok()
     })
@@ -156,8 +158,6 @@ async fn five_with_one_down_still_take_a_member() {
     assert!(learner.is_learner);
     m1.member_remove(learner.id, SOON).await.unwrap();
     lab.kill(4);
-    // The killed member may have been the leader. An election takes longer than the time limit of a call.
-    lab.leader(&[1, 2, 3]).await;
     // Now only three of six are connected.
     refused_as_unhealthy(&lab, 6).await;
 }

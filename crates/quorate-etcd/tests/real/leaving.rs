@@ -10,6 +10,8 @@ use crate::lab::{Lab, SOON, eventually};
 async fn removing_judges_the_members_that_are_connected() {
     let Some(mut lab) = Lab::new() else { return };
     lab.bootstrap(&[1, 2, 3], &[]).await;
+    // Only the leader's response shows that it accepts the next change.
+    lab.lead(1, &[1, 2, 3]).await;
     let m1 = lab.client(1);
     let id = async |n: u8| {
         m1.members(false, SOON)
@@ -26,7 +28,6 @@ async fn removing_judges_the_members_that_are_connected() {
 
     // One member is down. etcd refuses to remove a connected member, but allows to remove the one that is down.
     lab.kill(3);
-    lab.leader(&[1, 2]).await;
     let refused = m1.member_remove(two, SOON).await.unwrap_err();
     assert!(
         matches!(refused, EtcdError::UnhealthyCluster),
