@@ -38,7 +38,7 @@ const DNS_ON_ONE_NODE: &str =
     "The operation is complete, but all pods of cluster DNS run on one node.";
 
 const OLD_CA_REMAINS: &str = "kubeconfigs outside the nodes, and pods that started before now, keep the earlier CA: before it expires, run \
-    `quorate kubeconfig` again and restart the pods that use the API. Then take a backup";
+    `quorate kubeconfig --force` and restart the pods that use the API. Then take a backup";
 
 /// Observes the cluster and plans, and shows which hosts it waits for.
 ///
