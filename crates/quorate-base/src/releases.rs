@@ -175,6 +175,12 @@ pub const POD_NETWORKS: [(&str, &[TestedRelease]); 3] = [
 /// The major and minor version of a pod network, and a minor version of Kubernetes.
 pub type TestedRelease = ((u32, u32), u32);
 
+/// From this minor version on, kube-proxy has the mode nftables without a feature gate.
+pub const NFTABLES_SINCE: u32 = 31;
+
+/// The minor version that deprecates kube-proxy's mode IPVS.
+pub const IPVS_DEPRECATED_SINCE: u32 = 35;
+
 /// From this minor version on, the kubelet refuses cgroup v1 unless it is told otherwise.
 pub const REFUSES_CGROUP_V1_SINCE: u32 = 35;
 
@@ -265,6 +271,13 @@ pub fn kubeadm_tags(version: [u32; 3]) -> Option<&'static KubeadmTags> {
         .tags
         .iter()
         .rfind(|tags| tags.patch <= version[2])
+}
+
+/// The warning about a version after [`KNOWN`].
+pub fn unknown(version: impl std::fmt::Display) -> String {
+    format!(
+        "Kubernetes {version} is newer than this Quorate knows, so only some commands work: see `quorate explain unknown-version`"
+    )
 }
 
 /// Minor versions for a sentence: `1.34 to 1.36`.

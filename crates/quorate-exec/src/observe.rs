@@ -36,6 +36,7 @@ pub fn look_for(intent: &Intent) -> Look {
     Look {
         compatibility: intent.goal.profile().observing
             == quorate_plan::intent::Observing::Compatibility,
+        proxy_mode: intent.spec.settings.proxy_mode.is_some(),
         cluster: intent.spec.name.clone(),
         endpoint: Some(intent.spec.endpoint.clone()),
         dns: dns_address(&intent.spec.network.services),

@@ -142,6 +142,7 @@ pub(crate) fn ready_api() -> ApiView {
         forbids_admin: false,
         calico_guesses_addresses: false,
         proxy_sets_conntrack_limit: Seen::now(false),
+        proxy_mode: Seen::now(None),
         unreachable_webhooks: untold(),
         absent_objects: untold(),
         readyz: Readyz {

@@ -154,6 +154,8 @@ fn notices(intent: &Intent, seen: &Observation) -> Vec<Notice> {
             ));
         } else if let Some(refusal) =
             lasting(planning).filter(|_| pending.is_empty() && command == "quorate apply")
+            // It has a notice of its own.
+            && refusal.code() != RefusalCode::UnknownVersion
         {
             found.push(notice(
                 "cluster",

@@ -15,10 +15,10 @@ pub use crate::primitives::address::Peer;
 use crate::{
     ClusterName,
     control_plane::{
-        adopted::Adopted,
+        adopted::{self, Adopted},
         inheritance::KUBELET,
         kube_vip::KubeVip,
-        settings::{API_SERVER, ByHand, Settings},
+        settings::{API_SERVER, ByHand, Settings, kubelet::Fields, proxy::ProxyMode},
         timers::TimerFlags,
     },
     observation::{Arguments, Kubelet, MachineKind},
@@ -86,13 +86,19 @@ pub struct ClusterSettings {
     /// steps must stay the same while one does not respond.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed_conntrack_limit: bool,
+    /// kube-proxy's mode in the cluster file. Only set in the step that installs kube-proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy_mode: Option<ProxyMode>,
 }
 
 /// kubeadm's DaemonSet of kube-proxy, as in [`crate::observation::ApiView::workloads`].
 pub const KUBE_PROXY: &str = "kube-system/kube-proxy";
 
-/// The line in kube-proxy's configuration that selects its mode. A cluster with another mode keeps it.
-pub const PROXY_MODE: &str = "mode: iptables";
+/// kube-proxy's mode in a new cluster whose file names none.
+///
+/// The `nft` in kube-proxy's image comes from Debian 12. It crashes on hosts where a newer `nft` has written sets, as fail2ban does on Debian 13, and the
+/// sets that a newer one writes crash the `nft` of Debian 12 hosts. iptables works together with both.
+pub const PROXY_MODE: ProxyMode = ProxyMode::Iptables;
 
 /// The kubelet's default limits are 10 % and 15 % of the disk. On a large disk that others fill too, the kubelet would take its node out of use while
 /// dozens of gigabytes are still free. No image is removed, because there is no registry to pull it from again. Inodes have no limit: btrfs always
@@ -253,8 +259,23 @@ impl ClusterSettings {
         out
     }
 
-    /// The kubelet's configuration.
+    /// The kubelet's configuration, with the fields of the cluster file.
     pub fn kubelet_configuration(&self) -> String {
+        let (text, own) = (self.kubelet_defaults(), self.extra.of(KUBELET).config.own());
+        if own.is_empty() {
+            return text;
+        }
+        // The configuration that we render is always a mapping.
+        let mut fields: serde_json::Map<_, _> = serde_saphyr::from_str(&text).unwrap_or_default();
+        fields.extend(own);
+        adopted::block(
+            "KubeletConfiguration",
+            "kubelet.config.k8s.io/v1beta1",
+            fields,
+        )
+    }
+
+    fn kubelet_defaults(&self) -> String {
         if let Some(text) = self
             .adopted
             .as_ref()
@@ -262,16 +283,10 @@ impl ClusterSettings {
         {
             return text;
         }
-        let mut out =
-            String::from("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n");
-        out.push_str(&self.kind.cgroup.kubelet_settings());
-        if self.kind.swap {
-            out.push_str("failSwapOn: false\n");
-        }
-        if self.kind.shared_disk {
-            out.push_str(SHARED_DISK);
-        }
-        out
+        format!(
+            "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{}",
+            machine_lines(self.kind)
+        )
     }
 
     /// The merge patch that adapts the kubelets' common configuration to a machine. That of another tool's cluster only gets the cgroup driver.
@@ -331,10 +346,9 @@ impl ClusterSettings {
 
     /// kube-proxy's configuration.
     pub fn proxy_configuration(&self) -> String {
-        // Mode `iptables`, because the `nft` in kube-proxy's image comes from Debian 12. It crashes on hosts where a newer `nft` has written sets, as
-        // fail2ban does on Debian 13, and the sets that a newer one writes crash the `nft` of Debian 12 hosts. `iptables` works together with both.
         let mut out = format!(
-            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n{PROXY_MODE}\n",
+            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: {}\n",
+            self.proxy_mode.unwrap_or(PROXY_MODE),
         );
         if self.fixed_conntrack_limit {
             // kube-proxy exits if it cannot write the limit or the size of the hash table; 0 skips both. Each network namespace has its own timeouts.
@@ -369,6 +383,22 @@ impl ClusterSettings {
     pub fn dns_address(&self) -> Option<IpAddr> {
         dns_address(&self.services)
     }
+}
+
+/// The fields that a kubelet gets on a machine of this kind, unless the cluster file has them.
+pub fn machine_fields(kind: MachineKind) -> Fields {
+    serde_saphyr::from_str(&machine_lines(kind)).unwrap_or_default()
+}
+
+fn machine_lines(kind: MachineKind) -> String {
+    let mut out = kind.cgroup.kubelet_settings();
+    if kind.swap {
+        out.push_str("failSwapOn: false\n");
+    }
+    if kind.shared_disk {
+        out.push_str(SHARED_DISK);
+    }
+    out
 }
 
 /// Adds an entry to `kubeletExtraArgs`. Its value is written as JSON, which is also valid YAML.
@@ -409,6 +439,7 @@ mod tests {
             by_hand: Default::default(),
             without_kube_proxy: false,
             fixed_conntrack_limit: false,
+            proxy_mode: None,
             extra: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),

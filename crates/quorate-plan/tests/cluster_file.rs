@@ -92,6 +92,7 @@ fn warned() -> Vec<(String, Code)> {
         (zones("a").replace("zone: c", "zone: a"), Code::OneZone),
         (zones("a"), Code::TwoZones),
         (by_records(), Code::DnsOnly),
+        (format!("{SSH}kubernetes: 1.99.0\n"), Code::UnknownVersion),
     ]
 }
 

@@ -19,6 +19,7 @@ fn settings() -> ClusterSettings {
         by_hand: Default::default(),
         without_kube_proxy: false,
         fixed_conntrack_limit: false,
+        proxy_mode: None,
         extra: Default::default(),
         cluster: "demo".parse().expect("a name"),
         kubernetes: "1.35.4".into(),

@@ -29,6 +29,7 @@
 //! | `unmanaged` | turns the cluster with one control-plane node into an existing cluster that Quorate did not create |
 //! | `unmanaged-with-endpoint`, `runs VERSION` | the same for any number of control-plane nodes, or gives the cluster that version and its etcd |
 //! | `network-image IMAGE`, `uses-api NAME MINOR`, `uses-no-old-api` | sets the release of the pod network, or an API in use and the version that removes it |
+//! | `proxy-mode MODE` | kube-proxy runs in that mode on all nodes |
 //! | `straggler HOST PROGRAM`, `straggler-gone HOST` | a program there is connected to the control-plane node's old address, or no longer |
 //! | `quiet HOST SECONDS`, `comes-by-old-address HOST ADDRESS` | that host has recorded no client of the old address for that time, or records this one |
 //! | `flush-rules HOST` | the rule for the old address is no longer loaded there |
@@ -522,6 +523,8 @@ fn leave_behind(world: &mut World, words: &[&str]) {
             let object = Node {
                 other_flannel_address: None,
                 other_calico_address: None,
+                settings: Default::default(),
+                has_other_zone: false,
                 ready: false,
                 reason: "Kubelet stopped posting node status.".into(),
                 pressures: BTreeSet::new(),

@@ -11,8 +11,9 @@ use quorate_bundle::{Arch, Bundle, BundleError};
 use quorate_infra::terraform_cli;
 use quorate_plan::{
     Acceptance, Goal, Intent, Observation, Spec,
+    derived::unknown_version,
     intent::BundleRef,
-    primitives::diagnostic::{self, Diagnostic},
+    primitives::diagnostic::{self, Code, Diagnostic},
     spec::{self, Cni, Inventory, monitoring::MonitoringSpec},
 };
 use quorate_providers::{Backups, Control, NodeBinaries, RestoreSource};
@@ -210,6 +211,17 @@ impl ClusterFile {
         Ok(())
     }
 
+    /// Prints only the warning about a version that this program does not know.
+    pub fn say_version_warning(&self, console: &mut Console) {
+        if let Some(warning) = self
+            .warnings
+            .iter()
+            .find(|one| one.code == Code::UnknownVersion)
+        {
+            say_warning(warning, console);
+        }
+    }
+
     /// Prints the warnings about the file.
     pub fn say_warnings(&self, console: &mut Console) {
         for warning in &self.warnings {
@@ -333,7 +345,10 @@ impl ClusterFile {
     /// # Errors
     /// If there are no components, or if the running binary or the list of known control-plane nodes cannot be read.
     pub fn intent(&self, goal: Goal, accepted: &[Acceptance]) -> Result<Intent, Failure> {
-        let bundle = match self.spec.installs_nothing || self.spec.official().is_some() {
+        // The planner refuses what would need components of an unknown version.
+        let needs_none =
+            self.spec.installs_nothing || unknown_version::in_file(&self.spec).is_some();
+        let bundle = match needs_none || self.spec.official().is_some() {
             true => self.no_bundle()?,
             false => bundle_ref(&open_bundle(
                 &self.bundle_path(),
@@ -392,7 +407,8 @@ impl ClusterFile {
 
     fn no_bundle(&self) -> Result<BundleRef, Failure> {
         let kubernetes = self.spec.kubernetes.clone();
-        let images = match self.spec.official() {
+        let is_known = unknown_version::in_file(&self.spec).is_none();
+        let images = match self.spec.official().filter(|_| is_known) {
             Some(source) => official::images(&kubernetes, &source.image_repository)?,
             None => BTreeMap::new(),
         };

@@ -270,6 +270,7 @@ async fn is_not_corrupt(restored: &Client, source: &Content) -> Result<(), Actio
 async fn observe(paths: &Paths, cluster: &ClusterName) -> Result<HostReport, ActionError> {
     let look = Look {
         compatibility: false,
+        proxy_mode: false,
         cluster: cluster.clone(),
         endpoint: None,
         dns: None,

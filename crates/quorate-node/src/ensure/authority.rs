@@ -110,6 +110,7 @@ pub(super) fn settings(work: &Work<'_>) -> Result<(ClusterSettings, Peer), Actio
         by_hand: Default::default(),
         without_kube_proxy: false,
         fixed_conntrack_limit: false,
+        proxy_mode: None,
         extra: Default::default(),
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),

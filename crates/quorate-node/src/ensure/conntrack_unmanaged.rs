@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{ANSWER_WITHIN, Act, Work, drained::is_ready, own_api};
 use crate::{
     error::ActionError,
-    facts::{LISTS_WITHIN, conntrack::with_default_limit},
+    facts::{LISTS_WITHIN, proxy::with_default_limit},
     kubernetes::clients::present,
 };
 

@@ -161,6 +161,7 @@ impl Host {
         let device = EtcdDevice::named(DEVICE);
         let look = Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: "demo".parse().unwrap(),
             endpoint: None,
             dns: None,

@@ -5,6 +5,7 @@ use std::path::Path;
 use quorate_kube::Kubeconfig;
 use quorate_plan::{
     Permit,
+    control_plane::inheritance::KUBELET,
     observation::{FileFault, FileKind},
     state,
 };
@@ -16,6 +17,7 @@ use crate::{
     kubernetes::{
         clients,
         kubeadm::{Extra, Kubeadm},
+        kubelet_config,
         manifest::like_peers,
         settings,
     },
@@ -130,5 +132,10 @@ async fn kubelet_settings(
         .await?;
     let bytes = clients::needed(folder.path().join(path.file_name().unwrap_or_default()))?;
     let text = String::from_utf8_lossy(&bytes).replace(NO_CERTIFICATES, &work.paths.pki_folder());
-    Ok(durable::write(path, text.as_bytes(), 0o644)?)
+    durable::write(path, text.as_bytes(), 0o644)?;
+    if path == work.paths.at(kubelet_config::FILE) {
+        let fields = wanted.settings.extra.of(KUBELET).config.own();
+        kubelet_config::normalise(work.paths, &fields, &fields)?;
+    }
+    Ok(())
 }

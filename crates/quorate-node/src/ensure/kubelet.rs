@@ -9,14 +9,17 @@ use std::{path::Path, sync::OnceLock, time::Duration};
 use base64::Engine as _;
 use quorate_base::file::replace_link;
 use quorate_kube::Client;
-use quorate_plan::{NodeName, Permit, state};
+use quorate_plan::{NodeName, Permit, control_plane::inheritance::KUBELET, state};
 use zeroize::Zeroizing;
 
 use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, certificates::issued_here, node_api};
 use crate::{
     error::ActionError,
     facts::{broken_files::KUBELET_CERTIFICATE as CURRENT, static_pods::kubelet_error, usable},
-    kubernetes::kubeadm::{Extra, Kubeadm},
+    kubernetes::{
+        kubeadm::{Extra, Kubeadm},
+        kubelet_config,
+    },
     runtime::containers,
     system::{
         command::Command,
@@ -45,6 +48,8 @@ impl Act for state::Kubelet {
         Kubeadm::new(work.paths, work.tools, settings, node, &extra, TOOL_WITHIN)?
             .phase(&["kubelet-start"])
             .await?;
+        let fields = settings.extra.of(KUBELET).config.own();
+        kubelet_config::normalise(work.paths, &fields, &fields)?;
         start(work).await
     }
 }

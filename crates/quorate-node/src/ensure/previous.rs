@@ -9,7 +9,10 @@ use std::{
 };
 
 use quorate_plan::{
-    control_plane::{inheritance::KUBELET, settings::Settings},
+    control_plane::{
+        inheritance::{KUBELET, KUBELET_CONFIGURATION},
+        settings::Settings,
+    },
     observation::UpgradeRecord,
 };
 use serde::Deserialize;
@@ -20,6 +23,7 @@ use crate::{
         broken_files::KUBELET_FLAGS,
         maintenance::{Cause, EARLIER_SETTINGS, PREVIOUS, PREVIOUS_CAUSE, RESTARTING, UPGRADE},
     },
+    kubernetes::kubelet_config,
     system::{
         durable::{self, FileError},
         paths::Paths,
@@ -88,10 +92,11 @@ impl<'a> Previous<'a> {
     }
 }
 
-/// The file that has the arguments of a component.
+/// The file that has the arguments of a component, or the kubelet's configuration.
 pub(super) fn file_of(paths: &Paths, component: &str) -> PathBuf {
     match component {
         KUBELET => paths.at(KUBELET_FLAGS),
+        KUBELET_CONFIGURATION => paths.at(kubelet_config::FILE),
         pod => paths.manifest(pod),
     }
 }

@@ -15,15 +15,7 @@ impl Act for state::Proxy {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let node = &self.node;
         let client = own_api(work)?;
-        let old = pods(&client, node)
-            .await
-            .map_err(ActionError::kube("listing the pods of kube-proxy"))?;
-        for (name, _) in &old {
-            let path = format!("/api/v1/namespaces/kube-system/pods/{name}");
-            clients::present(client.delete(&path, ANSWER_WITHIN).await)
-                .map_err(ActionError::kube("deleting a pod of kube-proxy"))?;
-        }
-        let names: BTreeSet<&str> = old.iter().map(|(name, _)| name.as_str()).collect();
+        let names = delete(&client, node).await?;
         work.wait("kube-proxy to run again", || async {
             let now = pods(&client, node)
                 .await
@@ -39,6 +31,22 @@ impl Act for state::Proxy {
         })
         .await
     }
+}
+
+/// Deletes kube-proxy's pods on a node, and returns their names. The node's kubelet may do that too.
+pub(super) async fn delete(
+    client: &Client,
+    node: &NodeName,
+) -> Result<BTreeSet<String>, ActionError> {
+    let old = pods(client, node)
+        .await
+        .map_err(ActionError::kube("listing the pods of kube-proxy"))?;
+    for (name, _) in &old {
+        let path = format!("/api/v1/namespaces/kube-system/pods/{name}");
+        clients::present(client.delete(&path, ANSWER_WITHIN).await)
+            .map_err(ActionError::kube("deleting a pod of kube-proxy"))?;
+    }
+    Ok(old.into_iter().map(|(name, _)| name).collect())
 }
 
 /// The names of kube-proxy's pods on a node, and whether each runs.

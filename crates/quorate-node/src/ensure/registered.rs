@@ -2,13 +2,15 @@
 //! already ensured that the kubelet rotates its own certificate.
 
 use quorate_kube::{Client, PatchKind, Reason};
-use quorate_plan::{Permit, state};
+use quorate_plan::{
+    Permit,
+    control_plane::settings::node::{CONTROL_PLANE as LABEL, EXCLUDED},
+    state,
+};
 use serde_json::{Value, json};
 
 use super::{ANSWER_WITHIN, Act, Attempt, Work, apiserver, network_pods};
 use crate::{error::ActionError, facts, kubernetes::clients, system::shown};
-
-const LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 const CRI_SOCKET: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
 const INSTANCE_CONFIG: &str = "/var/lib/kubelet/instance-config.yaml";
@@ -107,7 +109,7 @@ fn mark(object: &Value) -> Value {
             "resourceVersion": object["metadata"]["resourceVersion"],
             "labels": {
                 LABEL: "",
-                "node.kubernetes.io/exclude-from-external-load-balancers": "",
+                EXCLUDED: "",
             },
         },
         "spec": { "taints": taints },

@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 
 use quorate_plan::{
     Permit,
-    control_plane::{inheritance::KUBELET, settings::Settings},
+    control_plane::{
+        inheritance::{KUBELET, KUBELET_CONFIGURATION},
+        settings::Settings,
+    },
     derived::dry_run::FILES,
     kubeadm::Peer,
     state,
@@ -31,7 +34,7 @@ use crate::{
     },
 };
 
-/// By component: its manifest, or the file with the kubelet's arguments.
+/// By component: its manifest, or the files with the kubelet's arguments and configuration.
 type Texts = BTreeMap<String, String>;
 
 impl Act for state::Tuned {
@@ -43,9 +46,9 @@ impl Act for state::Tuned {
         let applied = settings::applied(work.paths)?;
         // Each part needs the other one healthy: the kubelet replaces the pods, and reports to the API server.
         if let Some(new) = self.settings.0.get(KUBELET) {
-            let text = kubelet::edited(work.paths, applied.of(KUBELET), new)?;
-            let texts = [(KUBELET.to_owned(), text)].into();
-            change(&self.settings, work, texts, async { Ok(()) }).await?;
+            let old = applied.of(KUBELET);
+            let texts = kubelet::edited(work, old, new)?;
+            change(&self.settings, work, texts, kubelet::store(work, old, new)).await?;
         }
         if !work.paths.manifest("kube-apiserver").exists() {
             return Ok(());
@@ -117,7 +120,7 @@ async fn roll_back(work: &Work<'_>, previous: &Previous<'_>) -> Result<(), Actio
         Cause::Upgrade(_) => return Ok(()),
     };
     let mut texts = Texts::new();
-    for name in FILES.into_iter().chain([KUBELET]) {
+    for name in FILES.into_iter().chain([KUBELET, KUBELET_CONFIGURATION]) {
         let text = previous.text(&file_of(work.paths, name))?;
         texts.extend(text.map(|text| (name.to_owned(), text)));
     }
@@ -128,9 +131,9 @@ async fn roll_back(work: &Work<'_>, previous: &Previous<'_>) -> Result<(), Actio
 }
 
 async fn switch(work: &Work<'_>, texts: &Texts) -> Result<(), ActionError> {
-    match texts.get(KUBELET) {
-        Some(text) => Box::pin(kubelet::switch(work, text)).await,
-        None => Box::pin(static_pods::switch(work, texts)).await,
+    match texts.contains_key(KUBELET) {
+        true => Box::pin(kubelet::switch(work, texts)).await,
+        false => Box::pin(static_pods::switch(work, texts)).await,
     }
 }
 

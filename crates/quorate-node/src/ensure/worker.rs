@@ -1,17 +1,22 @@
 //! Ensures that this host is a worker of the cluster. It joins with a token that was created for it and sealed for it.
 
+use quorate_kube::PatchKind;
 use quorate_plan::{
     Permit,
-    control_plane::inheritance::KUBELET,
+    control_plane::{
+        inheritance::KUBELET,
+        settings::{kubelet::Fields, node::NodeSettings},
+    },
     kubeadm::{ClusterSettings, Peer},
     state,
 };
+use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, kubelet, network_pods};
+use super::{ANSWER_WITHIN, Act, TOOL_WITHIN, Work, kubelet, network_pods, node_api};
 use crate::{
     error::ActionError,
-    kubernetes::{clients, kubeadm::Private},
+    kubernetes::{clients, kubeadm::Private, kubelet_config, node_settings},
     seal::JoinToken,
     system::{
         archive_dir::ArchiveDir,
@@ -25,22 +30,47 @@ impl Act for state::Worker {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let settings = &self.settings;
         let node = &self.node;
-        if work
-            .seen
-            .host(work.node)?
-            .kubeconfigs
-            .get()?
-            .contains_key("kubelet.conf")
-        {
+        let kubeconfigs = work.seen.host(work.node)?.kubeconfigs.get()?;
+        if kubeconfigs.contains_key("kubelet.conf") {
             network_pods::register_again(work).await?;
-        } else {
-            clear(work).await?;
-            crate::kubernetes::settings::record(work.paths, &settings.extra, &[KUBELET])?;
-            join(work, settings, node, &work.open()?).await?;
+            kubelet::start(work).await?;
+            return registered(work, node).await;
         }
+        clear(work).await?;
+        crate::kubernetes::settings::record(work.paths, &settings.extra, &[KUBELET])?;
+        let own = settings.extra.of(KUBELET).config.own();
+        let mut first = own.clone();
+        if !self.taints.is_empty() {
+            first.insert("registerWithTaints".to_owned(), json!(self.taints));
+        }
+        join(work, settings, node, &first, &work.open()?).await?;
+        // A later registration must not bring back a taint that has left the cluster file.
+        kubelet_config::normalise(work.paths, &first, &own)?;
         kubelet::start(work).await?;
-        registered(work, node).await
+        registered(work, node).await?;
+        record_taints(self, work).await
     }
+}
+
+/// Records on the new Node that its taints come from the cluster file.
+async fn record_taints(state: &state::Worker, work: &Work<'_>) -> Result<(), ActionError> {
+    if state.taints.is_empty() {
+        return Ok(());
+    }
+    let patch = node_settings::registered_with(NodeSettings {
+        taints: state.taints.clone(),
+        ..NodeSettings::default()
+    });
+    let (client, path) = (
+        node_api(work).await?,
+        format!("/api/v1/nodes/{}", work.node),
+    );
+    let patched = client
+        .patch(&path, PatchKind::Merge, &patch, ANSWER_WITHIN)
+        .await;
+    patched
+        .map(drop)
+        .map_err(ActionError::kube("annotating this host's node"))
 }
 
 /// Removes what an interrupted join has left. It would stop the next one: kubeadm refuses to start if its own files exist or a kubelet uses its port.
@@ -66,10 +96,11 @@ async fn join(
     work: &Work<'_>,
     settings: &ClusterSettings,
     node: &Peer,
+    fields: &Fields,
     token: &JoinToken,
 ) -> Result<(), ActionError> {
     crate::kubernetes::kubeadm::link_certificates(work.paths, settings)?;
-    let patches = kubelet_patches(work.paths, settings)?;
+    let patches = kubelet_patches(work.paths, settings, fields)?;
     let mut text = settings.join_configuration(node, &token.token, &token.ca_hash);
     text += &format!("patches:\n  directory: \"{}\"\n", patches.path().display());
     let text = Zeroizing::new(crate::kubernetes::kubeadm::for_version(
@@ -88,12 +119,24 @@ async fn join(
     Ok(())
 }
 
-/// A folder of kubeadm's patches that adapts the kubelet to this host. The configuration in the cluster is for its first node.
-fn kubelet_patches(paths: &Paths, settings: &ClusterSettings) -> Result<Private, ActionError> {
+/// A folder of kubeadm's patches that adapts the kubelet to this host, and then sets `fields`. The configuration in the cluster is for its first node.
+fn kubelet_patches(
+    paths: &Paths,
+    settings: &ClusterSettings,
+    fields: &Fields,
+) -> Result<Private, ActionError> {
     let folder = Private::folder(paths, "patches")?;
     let own = crate::kubernetes::kubeadm::own_kind(paths, settings.kind)?;
     let file = folder.path().join("kubeletconfiguration+merge.yaml");
     durable::write(&file, settings.kubelet_patch(own).as_bytes(), 0o600)?;
+    if !fields.is_empty() {
+        // kubeadm applies the files in the order of their names.
+        let file = folder.path().join("kubeletconfiguration1+json.json");
+        let set =
+            |(name, value)| json!({ "op": "add", "path": format!("/{name}"), "value": value });
+        let patch = Value::from_iter(fields.iter().map(set));
+        durable::write(&file, patch.to_string().as_bytes(), 0o600)?;
+    }
     Ok(folder)
 }
 

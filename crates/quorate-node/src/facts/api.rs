@@ -19,10 +19,10 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{
-    PATIENCE, cluster_dns, conntrack, conversion_api, lists_within, network_pods, no_answer,
-    node_images, nodes,
+    PATIENCE, cluster_dns, conversion_api, lists_within, network_pods, no_answer, node_images,
+    nodes,
     objects::{self, config_map, list},
-    overload, patience,
+    overload, patience, proxy,
     readyz::readyz_of,
     seen, webhooks,
 };
@@ -158,6 +158,7 @@ async fn without_objects(
         unreachable_webhooks: waits(&readyz),
         absent_objects: waits(&readyz),
         proxy_sets_conntrack_limit: waits(&readyz),
+        proxy_mode: waits(&readyz),
         nodes: waits(&readyz),
         endpoints: waits(&readyz),
         kubeadm: waits(&readyz),
@@ -223,7 +224,7 @@ async fn view(
         webhooks,
         tokens,
         certs,
-        sets_limit,
+        proxy,
         conversion,
     ) = tokio::join!(
         Box::pin(nodes::nodes_with_leases(&client)),
@@ -237,7 +238,7 @@ async fn view(
         Box::pin(webhooks::unreachable(paths, &client, is_direct)),
         Box::pin(own_tokens(&client)),
         Box::pin(uploaded_certs(&client)),
-        Box::pin(conntrack::proxy_sets_limit(&client)),
+        Box::pin(proxy::configuration(&client)),
         Box::pin(conversion),
     );
     let (dns, dns_pods_ready) = match dns {
@@ -253,12 +254,14 @@ async fn view(
             ..config
         })
     });
+    let proxy = seen("kube-proxy's configuration", proxy);
     Ok(ApiView {
         forbids_admin,
         calico_guesses_addresses,
         unreachable_webhooks: seen("admission webhooks", webhooks),
         absent_objects: seen("the objects of kubeadm and the add-ons", absent),
-        proxy_sets_conntrack_limit: seen("kube-proxy's configuration", sets_limit),
+        proxy_sets_conntrack_limit: proxy.clone().map(|(sets_limit, _)| sets_limit),
+        proxy_mode: proxy.map(|(_, mode)| mode),
         nodes: seen("nodes", nodes),
         endpoints: seen("the API's endpoints", endpoints),
         kubeadm: seen("kubeadm-config", kubeadm),

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     path::Path,
     time::Duration,
 };
@@ -17,8 +17,8 @@ use quorate_plan::{
 use tokio::time::timeout;
 
 use super::{
-    ETCD_DATA, SessionCache, began, blocked, blocking, component_http, connections, endpoint,
-    homes, in_time, no_answer, patience, pki, readyz::readyz_of, seen,
+    ETCD_DATA, SessionCache, began, blocked, blocking, connections, endpoint, homes, in_time,
+    no_answer, patience, pki, readyz::readyz_of, seen,
 };
 use crate::{
     error::ActionError,
@@ -48,9 +48,6 @@ pub(crate) const CONVERSION_BACKUP: &str = "conversion";
 pub(crate) const NOTE: &str = "backup.json";
 /// The file that shows that an operator's machine has a copy of the backup.
 pub(crate) const RECEIPT: &str = "receipt.json";
-
-/// The address of kube-proxy's health check.
-const PROXY_HEALTH: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 10256);
 
 pub(super) async fn look(
     paths: &Paths,
@@ -89,7 +86,7 @@ pub(super) async fn look(
         .get()
         .map(|connections| connections.contains_key("kube-proxy"));
     let proxy_healthy = match runs {
-        Ok(true) => Seen::now(Some(proxy_is_well().await)),
+        Ok(true) => Seen::now(Some(super::proxy::is_healthy().await)),
         Ok(false) => Seen::now(None),
         Err(missing) => Seen::Unknown(missing),
     };
@@ -259,10 +256,6 @@ async fn kubeadm(
     }
 }
 
-async fn proxy_is_well() -> bool {
-    component_http::page(PROXY_HEALTH, "/healthz").await.is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -325,6 +318,7 @@ mod tests {
         let machine = testing::machine();
         let look = Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: "demo".parse().unwrap(),
             endpoint: None,
             dns: None,

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use quorate_plan::observation::{Arguments, Kubelet};
 use serde_json::Value;
 
+pub(super) use crate::kubernetes::kubelet_config::FILE as CONFIGURATION;
 use crate::system::{
     durable::{self, FileError},
     paths::Paths,
@@ -19,9 +20,6 @@ const UNITS: [&str; 4] = [
     "/run/systemd/system",
     "/etc/systemd/system",
 ];
-
-/// The kubelet's configuration file, which kubeadm writes.
-pub(super) const CONFIGURATION: &str = "/var/lib/kubelet/config.yaml";
 
 /// The environment variable with kubeadm's arguments.
 const TOLD: &str = "KUBELET_KUBEADM_ARGS";

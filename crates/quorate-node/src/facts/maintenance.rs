@@ -1,15 +1,19 @@
 //! Upgrades, maintenance commands and pending reboots of this host.
 
 use quorate_plan::{
-    control_plane::settings::Settings,
+    Seen,
+    control_plane::{inheritance::KUBELET, settings::Settings},
     derived::edited::Edited,
     observation::{Maintenance, UpgradePart},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::system::{
-    durable::{self, FileError},
-    paths::Paths,
+use crate::{
+    kubernetes::{kubelet_config, settings},
+    system::{
+        durable::{self, FileError},
+        paths::Paths,
+    },
 };
 
 /// Names in Quorate's state.
@@ -42,8 +46,20 @@ fn edited_files(paths: &Paths) -> Result<Edited, FileError> {
     Ok(found)
 }
 
+/// [`look`], and kube-proxy's mode if that is asked for.
+pub(super) async fn with_proxy(paths: &Paths, asks_proxy: bool) -> Seen<Maintenance> {
+    let mut seen = super::blocking("upgrades and maintenance", paths, look).await;
+    if asks_proxy && let Seen::Known { value, .. } = &mut seen {
+        value.proxy_mode = super::proxy::running_mode().await.ok();
+    }
+    seen
+}
+
 pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
+    let settings = settings::applied(paths)?;
     Ok(Maintenance {
+        lacks_kubelet_field: kubelet_config::lacks(paths, &settings.of(KUBELET).config.own()),
+        proxy_mode: None,
         restarts_pods: match durable::read_json(&paths.state(PREVIOUS_CAUSE))? {
             Some(Cause::Settings(_)) => true,
             Some(Cause::Upgrade(_)) => false,
@@ -57,7 +73,7 @@ pub(crate) fn look(paths: &Paths) -> Result<Maintenance, FileError> {
         edited: edited_files(paths)?,
         has_fault: paths.run(FAULT).exists(),
         upgrade_has_renewed: paths.state(RENEWED).exists(),
-        settings: crate::kubernetes::settings::applied(paths)?,
+        settings,
         kept_backups: super::backups::kept(paths)?,
         monitor: super::monitor::look(paths)?,
         shared_metrics: super::monitor::shared_metrics(paths)?,

@@ -13,7 +13,6 @@ mod cluster_dns;
 pub(crate) mod compatibility;
 mod component_http;
 mod connections;
-pub(crate) mod conntrack;
 mod conversion;
 mod conversion_api;
 mod encryption;
@@ -40,6 +39,7 @@ mod objects;
 mod outdated;
 pub(crate) mod pki;
 mod ports;
+pub(crate) mod proxy;
 mod readyz;
 mod runtime;
 mod session_cache;
@@ -282,7 +282,7 @@ async fn collect(
         blocking("mounts below the kubelet's folder", paths, held::look),
         blocking("scheduled backups", paths, backups::look),
         blocking("the last restore", paths, backups::restore),
-        blocking("upgrades and maintenance", paths, maintenance::look),
+        Box::pin(maintenance::with_proxy(paths, look.proxy_mode)),
         blocking("the files for the next boot", paths, broken_files::look),
     );
     let etcd = static_pods::with_cause(etcd, &static_pods, "etcd");
@@ -556,6 +556,7 @@ mod tests {
         let machine = testing::machine();
         let look = Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: "demo".parse().unwrap(),
             endpoint: None,
             dns: None,
@@ -571,6 +572,7 @@ mod tests {
         let machine = testing::machine();
         let look = Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: "demo".parse().unwrap(),
             endpoint: None,
             dns: None,

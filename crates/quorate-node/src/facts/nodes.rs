@@ -11,7 +11,7 @@ use super::{
     objects::{NodesError, list},
     patience,
 };
-use crate::{system::shown, utc};
+use crate::{kubernetes::node_settings, system::shown, utc};
 
 /// All Node objects.
 ///
@@ -68,7 +68,10 @@ fn node(object: &Value) -> Result<(NodeName, Node), NameError> {
     let kubelet = status["nodeInfo"]["kubeletVersion"]
         .as_str()
         .unwrap_or_default();
+    let (settings, has_other_zone) = node_settings::observed(object);
     let node = Node {
+        settings,
+        has_other_zone,
         uid: shown::line(object["metadata"]["uid"].as_str().unwrap_or_default()),
         ready: ready.is_some_and(|condition| condition["status"] == "True"),
         reason: shown::line(message),

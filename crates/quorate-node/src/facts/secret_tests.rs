@@ -11,6 +11,7 @@ const SECRET: &str = "hunter2-canary";
 async fn reported(machine: &Machine) -> HostReport {
     let look = Look {
         compatibility: false,
+        proxy_mode: false,
         cluster: "demo".parse().unwrap(),
         endpoint: None,
         dns: None,

@@ -379,6 +379,7 @@ pub(crate) mod tests {
             by_hand: Default::default(),
             without_kube_proxy: false,
             fixed_conntrack_limit: false,
+            proxy_mode: None,
             extra: Default::default(),
             cluster: "demo".parse().unwrap(),
             kubernetes: "1.35.4".into(),

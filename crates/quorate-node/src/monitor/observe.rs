@@ -44,6 +44,7 @@ pub(super) async fn look(
         etcd_device: None,
         conversion: None,
         compatibility: false,
+        proxy_mode: false,
     };
     let report = Box::pin(facts::report_for_monitor(paths, &look, &config.binary)).await;
     seen.record(&own.name, Seen::now(report));

@@ -102,7 +102,7 @@ fn node_rules_and_those_of_a_newer_nft_get_along() {
     };
 
     // The mode of new clusters works together with rules of either version, and each version can list the result.
-    assert_eq!(PROXY_MODE, "mode: iptables");
+    assert_eq!(PROXY_MODE.name(), "iptables");
     let restore = "iptables-nft-restore --noflush iptables; iptables-nft-save";
     for host in OF_HOSTS {
         run(

@@ -217,6 +217,7 @@ impl Session {
         let spec = self.in_force(injection.fence)?.1.intent.spec;
         let look = Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: spec.name.clone(),
             endpoint: None,
             dns: None,
@@ -369,6 +370,7 @@ impl Session {
         let endpoint = claim.intent.spec.endpoint.clone();
         let look = Look {
             compatibility: false,
+            proxy_mode: matches!(request.ensure, HostState::ProxySwitched(_)),
             cluster: claim.intent.spec.name.clone(),
             endpoint: conversion.is_some().then_some(endpoint),
             dns: None,
@@ -477,6 +479,7 @@ mod tests {
         let machine = testing::machine();
         let look = Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: "demo".parse().unwrap(),
             endpoint: None,
             dns: None,

@@ -309,6 +309,7 @@ mod tests {
         let mut channel = open(&machine).await;
         let look = Call::Report(Look {
             compatibility: false,
+            proxy_mode: false,
             cluster: "demo".parse().unwrap(),
             endpoint: None,
             dns: None,

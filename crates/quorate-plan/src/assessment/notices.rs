@@ -1,11 +1,12 @@
 //! What the cluster's owner has changed or should know, although nothing is broken. Notices change neither the health nor an exit code.
 
+use quorate_base::releases;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Intent, Observation,
-    derived::{calico, edited, next_boot, revocation},
-    observation::Monitor,
+    derived::{calico, edited, next_boot, revocation, unknown_version},
+    observation::{ApiView, Monitor},
 };
 
 /// Something that is no problem.
@@ -38,6 +39,10 @@ pub enum NoticeKind {
     Monitor,
     /// A CA expires within a year.
     CaExpires,
+    /// The cluster has a later version of Kubernetes than this program knows.
+    UnknownVersion,
+    /// kube-proxy uses IPVS.
+    ProxyIpvs,
     /// A command would change something.
     Pending,
     /// `apply` would be refused.
@@ -101,6 +106,20 @@ pub fn all(intent: &Intent, seen: &Observation) -> Vec<Notice> {
         code: NoticeKind::CaExpires,
         what,
     }));
+    let versions = [
+        (
+            NoticeKind::UnknownVersion,
+            unknown_version::of(spec, seen).map(releases::unknown),
+        ),
+        (
+            NoticeKind::ProxyIpvs,
+            seen.api().ok().flatten().and_then(ApiView::ipvs_warning),
+        ),
+    ];
+    for (code, what) in versions {
+        let on = "cluster".to_owned();
+        found.extend(what.map(|what| Notice { on, code, what }));
+    }
     if let Some(address) = calico::at_risk(spec, seen) {
         found.push(Notice {
             on: "cluster".to_owned(),

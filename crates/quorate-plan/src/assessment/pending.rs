@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, fmt};
 
 use crate::{
-    Goal, HostState, Missing, NodeName, Observation, Spec, derived::encryption::State,
+    Goal, HostState, Missing, NodeName, Observation, Spec,
+    control_plane::settings::proxy::ProxyMode, derived::encryption::State,
     primitives::version::Version, spec::Cni, state,
 };
 
@@ -28,6 +29,8 @@ pub enum Pending {
     Timers,
     /// The addresses that Flannel is bound to.
     FlannelAddresses,
+    /// kube-proxy's mode in the file.
+    ProxyMode(ProxyMode),
     /// Encryption at rest, which the file turns on.
     Encryption,
     /// The rest of a change of the encryption key.
@@ -51,6 +54,7 @@ impl Pending {
             }
             Self::Encryption => "the cluster file asks for encrypted Secrets".to_owned(),
             Self::KeyChange => "the change of the encryption key is unfinished".to_owned(),
+            Self::ProxyMode(mode) => format!("the cluster file has the mode {mode} for kube-proxy"),
             Self::Timers => "the cluster file asks for other timers".to_owned(),
             Self::FlannelAddresses => {
                 "Flannel is not bound to the addresses of the cluster file".to_owned()
@@ -64,6 +68,7 @@ impl fmt::Display for Pending {
         let next = match self {
             Self::Version { .. } => "`quorate upgrade` installs it",
             Self::Settings { .. } | Self::Timers => "`quorate tune` applies them",
+            Self::ProxyMode(_) => "`quorate tune` applies it",
             Self::Encryption => "`quorate tune` encrypts them",
             Self::KeyChange => "`quorate encryption rotate` finishes it",
             Self::FlannelAddresses => "`quorate tune` restarts it with them",
@@ -87,6 +92,7 @@ pub fn of_tune(spec: &Spec, seen: &Observation) -> Vec<Pending> {
         settings(spec, seen),
         timers,
         flannel(spec, seen),
+        proxy_mode(spec, seen),
         encryption(spec, seen),
     ]
     .into_iter()
@@ -101,6 +107,26 @@ pub fn encryption(spec: &Spec, seen: &Observation) -> Option<Pending> {
         State::Unfinished(_) => Some(Pending::KeyChange),
         State::Off | State::On(_) | State::Owner | State::Kms | State::Differs { .. } => None,
     }
+}
+
+/// Whether kube-proxy's configuration or one of its pods has another mode than the file.
+fn proxy_mode(spec: &Spec, seen: &Observation) -> Option<Pending> {
+    let wanted = spec.settings.proxy_mode?;
+    let stored = seen.api().ok()??.proxy_mode.get().ok()?;
+    let running = spec.nodes().filter_map(|node| {
+        seen.host(node)
+            .ok()?
+            .maintenance
+            .get()
+            .ok()?
+            .proxy_mode
+            .as_ref()
+    });
+    let differs = stored
+        .iter()
+        .chain(running)
+        .any(|mode| mode != wanted.name());
+    differs.then_some(Pending::ProxyMode(wanted))
 }
 
 /// Whether `tune` would correct Flannel's addresses.

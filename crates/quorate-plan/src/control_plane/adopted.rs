@@ -367,7 +367,7 @@ fn of_its_own(component: &mut Value, pod: &str, own: Option<IpAddr>) {
     }
 }
 
-fn block(kind: &str, version: &str, mut fields: Map<String, Value>) -> String {
+pub(crate) fn block(kind: &str, version: &str, mut fields: Map<String, Value>) -> String {
     fields.remove("apiVersion");
     fields.remove("kind");
     let mut out = format!("apiVersion: {version}\nkind: {kind}\n");

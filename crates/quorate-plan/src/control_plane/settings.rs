@@ -3,7 +3,10 @@
 
 mod by_hand;
 mod files;
+pub mod kubelet;
+pub mod node;
 pub mod overlay;
+pub mod proxy;
 pub(crate) mod reserved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::{kubelet::KubeletConfig, node::NodeSettings, proxy::ProxyMode};
 use crate::{
+    NodeName,
     control_plane::{
         inheritance::KUBELET,
         manifest::{COMPONENTS, Manifest},
@@ -54,6 +59,12 @@ pub struct SettingsSpec {
     /// The hosts' files have the modes and owners of the CIS benchmark. Its arguments are among `components`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hardens: bool,
+    /// The labels and taints of the nodes that have any, without their zones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub nodes: BTreeMap<NodeName, NodeSettings>,
+    /// kube-proxy's mode. `None`: it stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy_mode: Option<ProxyMode>,
 }
 
 impl SettingsSpec {
@@ -75,11 +86,33 @@ pub struct Component {
     /// The text of each file, by its name in [`FOLDER`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, String>,
+    /// Paths of the host that it mounts, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<String, Volume>,
+    /// The kubelet's configuration.
+    #[serde(default, skip_serializing_if = "KubeletConfig::is_empty")]
+    pub config: KubeletConfig,
+}
+
+/// An entry of `extraVolumes`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Volume {
+    /// The path on the host.
+    pub host_path: String,
+    /// The path in the pod.
+    pub mount_path: String,
+    /// Whether the component cannot write to it.
+    pub read_only: bool,
+    /// What the kubelet expects on the host. Empty: anything.
+    pub path_type: String,
 }
 
 static NOTHING: Component = Component {
     arguments: BTreeMap::new(),
     files: BTreeMap::new(),
+    volumes: BTreeMap::new(),
+    config: KubeletConfig::EMPTY,
 };
 
 impl Settings {
@@ -106,6 +139,20 @@ impl Settings {
     pub fn of_workers(&self) -> Self {
         let mut own = self.clone();
         own.0.retain(|name, _| name == KUBELET);
+        for kubelet in own.0.values_mut() {
+            kubelet.config = kubelet.config.of_workers();
+        }
+        own
+    }
+
+    /// The same without the kubelet's fields for a role, which the cluster's common configuration must not have.
+    #[must_use]
+    pub fn without_roles(&self) -> Self {
+        let mut own = self.clone();
+        if let Some(kubelet) = own.0.get_mut(KUBELET) {
+            kubelet.config.control_plane.clear();
+            kubelet.config.workers.clear();
+        }
         own
     }
 
@@ -164,7 +211,7 @@ impl Component {
             .collect()
     }
 
-    /// The entries for kubeadm's `extraVolumes`.
+    /// The entries for kubeadm's `extraVolumes`, sorted by name as in its manifests.
     pub fn extra_volumes(&self) -> Vec<Value> {
         let volume = |name: &str, host: &str, pod: &str, read_only: bool| {
             json!({
@@ -182,7 +229,12 @@ impl Component {
         let files = self
             .folder()
             .map(|folder| volume("settings", &folder, FOLDER, true));
-        log.into_iter().chain(files).collect()
+        let own = self.volumes.iter().map(|(name, volume)| {
+            let mut entry = json!(volume);
+            entry["name"] = format!("{VOLUME_PREFIX}extra-{name}").into();
+            entry
+        });
+        log.into_iter().chain(own).chain(files).collect()
     }
 
     /// Its lines in a ClusterConfiguration.

@@ -12,3 +12,4 @@ pub mod peer_links;
 pub mod peer_manifests;
 pub mod quorum;
 pub(crate) mod revocation;
+pub mod unknown_version;

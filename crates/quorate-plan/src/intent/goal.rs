@@ -164,6 +164,8 @@ pub struct GoalProfile {
     pub runs_during_restore: bool,
     /// It may run while an upgrade is unfinished. `apply` would give nodes the components of its file in any order.
     pub runs_during_upgrade: bool,
+    /// It needs components, or edits their configuration. So it is refused on a version that this program does not know.
+    pub depends_on_version: bool,
 }
 
 /// How an operation observes hosts.
@@ -184,30 +186,30 @@ impl Goal {
     #[rustfmt::skip]
     pub fn profile(&self) -> GoalProfile {
         use Observing::{Compatibility, InTurns, OldAddress, Plain};
-        let (observing, moves_pods, unlocks_after_failure, runs_during_restore, runs_during_upgrade) = match self {
-            Self::Converge                          => (Plain,         false, false, false, false),
-            Self::Replace { .. }                    => (Plain,         true,  false, false, true),
-            Self::Remove { .. }                     => (Plain,         true,  false, false, true),
-            Self::Repair                            => (Plain,         true,  false, false, true),
-            Self::Convert { pause_after: None }     => (OldAddress,    true,  false, false, false),
-            Self::Convert { pause_after: Some(_) }  => (OldAddress,    false, false, false, false),
-            Self::Unconvert                         => (OldAddress,    false, false, false, false),
-            Self::RetireOldAddress { .. }           => (OldAddress,    false, false, false, true),
-            Self::KeepOldAddress                    => (Plain,         false, false, false, true),
-            Self::RenewCertificates { .. }          => (Plain,         false, false, true,  true),
-            Self::Encrypt { .. }                    => (Plain,         false, true,  false, false),
-            Self::Reboot { .. }                     => (InTurns,       true,  false, false, true),
-            Self::Maintain { .. }                   => (InTurns,       true,  false, false, true),
-            Self::Defragment { .. }                 => (Plain,         false, true,  false, true),
-            Self::Tune { .. }                       => (Plain,         false, true,  false, true),
-            Self::Upgrade { .. }                    => (InTurns,       true,  true,  false, true),
-            Self::PlanUpgrade                       => (Compatibility, false, false, false, true),
-            Self::UpgradeEtcd { .. }                => (Plain,         false, true,  false, false),
-            Self::Drill                             => (Plain,         false, false, false, true),
-            Self::ScheduleBackups { .. }            => (Plain,         false, false, false, true),
-            Self::Restore { .. }                    => (Plain,         true,  false, true,  true),
+        let (observing, moves_pods, unlocks_after_failure, runs_during_restore, runs_during_upgrade, depends_on_version) = match self {
+            Self::Converge                          => (Plain,         false, false, false, false, true),
+            Self::Replace { .. }                    => (Plain,         true,  false, false, true,  true),
+            Self::Remove { .. }                     => (Plain,         true,  false, false, true,  true),
+            Self::Repair                            => (Plain,         true,  false, false, true,  true),
+            Self::Convert { pause_after: None }     => (OldAddress,    true,  false, false, false, true),
+            Self::Convert { pause_after: Some(_) }  => (OldAddress,    false, false, false, false, true),
+            Self::Unconvert                         => (OldAddress,    false, false, false, false, true),
+            Self::RetireOldAddress { .. }           => (OldAddress,    false, false, false, true,  true),
+            Self::KeepOldAddress                    => (Plain,         false, false, false, true,  false),
+            Self::RenewCertificates { .. }          => (Plain,         false, false, true,  true,  false),
+            Self::Encrypt { .. }                    => (Plain,         false, true,  false, false, true),
+            Self::Reboot { .. }                     => (InTurns,       true,  false, false, true,  false),
+            Self::Maintain { .. }                   => (InTurns,       true,  false, false, true,  false),
+            Self::Defragment { .. }                 => (Plain,         false, true,  false, true,  false),
+            Self::Tune { .. }                       => (Plain,         false, true,  false, true,  true),
+            Self::Upgrade { .. }                    => (InTurns,       true,  true,  false, true,  true),
+            Self::PlanUpgrade                       => (Compatibility, false, false, false, true,  true),
+            Self::UpgradeEtcd { .. }                => (Plain,         false, true,  false, false, true),
+            Self::Drill                             => (Plain,         false, false, false, true,  false),
+            Self::ScheduleBackups { .. }            => (Plain,         false, false, false, true,  false),
+            Self::Restore { .. }                    => (Plain,         true,  false, true,  true,  true),
         };
-        GoalProfile { observing, moves_pods, unlocks_after_failure, runs_during_restore, runs_during_upgrade }
+        GoalProfile { observing, moves_pods, unlocks_after_failure, runs_during_restore, runs_during_upgrade, depends_on_version }
     }
 }
 

@@ -6,12 +6,16 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::releases::IPVS_DEPRECATED_SINCE;
 use serde::{Deserialize, Serialize};
 
 use super::{ApiConversion, Compatibility, Readyz};
 use crate::{
     MemberId, NodeName,
-    control_plane::kubeadm_config::KubeadmConfig,
+    control_plane::{
+        kubeadm_config::KubeadmConfig,
+        settings::{node::NodeSettings, proxy::ProxyMode},
+    },
     primitives::seen::{Missing, Seen},
 };
 
@@ -146,6 +150,9 @@ pub struct ApiView {
     /// Whether kube-proxy's configuration has no value for `conntrack.maxPerCore`, so that it sets the connection tracking limit of every node.
     #[serde(default = "none_recorded")]
     pub proxy_sets_conntrack_limit: Seen<bool>,
+    /// The mode in kube-proxy's configuration. `None`: it has no configuration.
+    #[serde(default = "none_recorded")]
+    pub proxy_mode: Seen<Option<String>>,
     /// Node objects.
     pub nodes: Seen<BTreeMap<NodeName, Node>>,
     /// Addresses of the `kubernetes` service. These are the API servers that consider themselves alive.
@@ -241,6 +248,18 @@ impl ApiView {
         Ok(dns.nodes.first().filter(|_| could && dns.nodes.len() == 1))
     }
 
+    /// The warning that later versions drop IPVS, if kube-proxy is configured for it.
+    pub fn ipvs_warning(&self) -> Option<String> {
+        let is_installed = self
+            .workloads
+            .get()
+            .ok()?
+            .contains_key("kube-system/kube-proxy");
+        (is_installed && self.proxy_mode.get().ok()?.as_deref()? == ProxyMode::IPVS).then(|| format!(
+            "kube-proxy uses IPVS, which Kubernetes 1.{IPVS_DEPRECATED_SINCE} deprecates and a later version drops: write `kubeProxyMode: nftables` in `network`, and run `quorate tune`"
+        ))
+    }
+
     /// The Deployment of cluster DNS. `None`: there is none.
     ///
     /// # Errors
@@ -279,12 +298,28 @@ pub struct Node {
     /// The address that Calico has chosen for it, if that is none of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_calico_address: Option<IpAddr>,
+    /// The labels and taints of the cluster file that it has got, and still has.
+    #[serde(default, skip_serializing_if = "NodeSettings::is_empty")]
+    pub settings: NodeSettings,
+    /// Something else has set the label of its zone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_zone: bool,
     /// How long ago its kubelet last renewed the node's lease (`kube-node-lease`), by the clock of the observing host. The value is wrong by the
     /// difference between the clocks of the two hosts. `None`: there is no lease.
     pub heartbeat: Option<Duration>,
 }
 
 impl Node {
+    /// Whether it has these settings, and no earlier ones.
+    pub fn has(&self, wanted: &NodeSettings) -> bool {
+        let zone = wanted.zone.clone().filter(|_| !self.has_other_zone);
+        self.settings
+            == NodeSettings {
+                zone,
+                ..wanted.clone()
+            }
+    }
+
     /// Whether the pod network is the reason that it is not ready, according to its kubelet.
     pub fn lacks_network(&self) -> bool {
         self.reason.contains("network not ready")

@@ -59,6 +59,12 @@ pub struct Maintenance {
     /// Its files have the modes and owners of `hardening`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_hardened: bool,
+    /// The kubelet's configuration lacks a field of `settings`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_kubelet_field: bool,
+    /// The mode of its healthy kube-proxy. `None`: there is none, or [`super::Look::proxy_mode`] was not set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy_mode: Option<String>,
 }
 
 /// The readers of files that have changed. A host records them before it changes a file, and forgets each one after its restart.

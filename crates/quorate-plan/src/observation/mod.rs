@@ -303,6 +303,9 @@ pub struct Look {
     /// Whether to observe [`Compatibility`], which takes longer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compatibility: bool,
+    /// Whether to ask kube-proxy for its mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub proxy_mode: bool,
 }
 
 /// What one host reports about itself, its etcd and its API server, in one round trip.

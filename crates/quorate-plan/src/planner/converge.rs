@@ -10,6 +10,7 @@ mod exchange;
 mod hosts;
 mod images;
 mod join;
+mod labels;
 mod leaving;
 mod monitoring;
 mod renewing;
@@ -253,6 +254,7 @@ impl<'a> Convergence<'a> {
         self.monitor(draft, self.spec.control_plane.keys());
         self.inherit_backups(draft, self.spec.control_plane.keys());
         self.workers(draft, &first);
+        self.label(draft, &first, self.spec.nodes());
         if self.bootstrap.is_none() {
             remove_worker::add_all(self, draft, &first)?;
         }
@@ -372,6 +374,8 @@ impl<'a> Convergence<'a> {
         let config = HostState::ClusterConfig(state::ClusterConfig {
             settings: ClusterSettings {
                 fixed_conntrack_limit: self.has_fixed_conntrack_limit(),
+                proxy_mode: self.spec.settings.proxy_mode,
+                extra: self.settings.extra.without_roles(),
                 ..settings()
             },
             node: self.peer(first),
@@ -446,6 +450,7 @@ impl<'a> Convergence<'a> {
                         ..self.settings.clone()
                     },
                     node: self.peer(node),
+                    taints: self.spec.node_settings(node).taints,
                 });
                 Step {
                     secret_transfer: Some(SecretTransfer::JoinToken {

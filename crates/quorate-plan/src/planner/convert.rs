@@ -441,6 +441,8 @@ impl<'a> Conversion<'a> {
         // New API servers verify the kubelets if the first one does.
         let nodes = self.foreign.intent.spec.control_plane.keys();
         self.convergence.secure(draft, first, nodes);
+        self.convergence
+            .label(draft, first, self.foreign.intent.spec.nodes());
         spread_dns(self.foreign, draft);
         Ok(())
     }

@@ -23,6 +23,7 @@ mod other_runtime;
 mod passes;
 mod peer_proxy;
 mod preflight;
+mod proxy_mode;
 mod records;
 mod rejoin;
 mod remove;
@@ -43,7 +44,9 @@ mod urgent;
 
 pub use convert::{adoption, image_supply};
 
-use crate::{Intent, Observation, intent::Goal, plan::Planning};
+use quorate_base::releases::KNOWN;
+
+use crate::{Intent, Observation, Refusal, derived::unknown_version, intent::Goal, plan::Planning};
 use draft::Draft;
 
 /// Whether `apply` creates the cluster: its control-plane nodes are empty, or their bootstrap is not finished.
@@ -63,13 +66,27 @@ pub fn warnings(intent: &Intent, seen: &Observation, plan: &crate::Plan) -> Vec<
     .concat()
 }
 
+/// Refuses a goal that depends on the version of Kubernetes, if this program does not know that version.
+pub fn version_refusal(intent: &Intent, seen: &Observation) -> Option<Refusal> {
+    let version = unknown_version::of(&intent.spec, seen)
+        .filter(|_| intent.goal.profile().depends_on_version)?;
+    let command = intent.goal.to_string();
+    let words = command.split(' ').take_while(|word| !word.starts_with('-'));
+    Some(Refusal::UnknownVersion {
+        command: Vec::from_iter(words).join(" "),
+        version: version.to_string(),
+        known: format!("1.{}", KNOWN.end()),
+    })
+}
+
 /// Makes a plan. This never fails: the result may also be to wait or to refuse.
 ///
 /// A planner lists every stage from empty hosts to the goal, in order. Steps whose [`crate::Step::status`] is reached are left out. So after any part of a
 /// plan, planning again results in exactly the rest.
 pub fn plan(intent: &Intent, seen: &Observation) -> Planning {
-    if let Some(refusal) =
-        restore::in_the_way(intent, seen).or_else(|| upgrade::in_the_way(intent, seen))
+    if let Some(refusal) = version_refusal(intent, seen)
+        .or_else(|| restore::in_the_way(intent, seen))
+        .or_else(|| upgrade::in_the_way(intent, seen))
     {
         let mut draft = Draft::default();
         draft.refuse(refusal);

@@ -3,7 +3,7 @@
 
 use quorate_base::releases::NEEDS_CONTAINERD_2_SINCE;
 
-use super::{draft::Draft, situation, system};
+use super::{draft::Draft, proxy_mode, situation, system};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     observation::{Cgroup, HostFacts, Machine, Power, Unit, VolumeContent},
@@ -200,6 +200,9 @@ fn requirements(
             seen: machine.kernel.clone(),
         });
     }
+    if role != Role::Balancer && !joined {
+        found.extend(proxy_mode::unfit(&intent.spec, node, machine));
+    }
     // The distribution's containerd package installs `runc` too.
     let bundled = intent.spec.packages.is_none();
     if role != Role::Balancer && !joined && bundled && machine.lacks_runc {
@@ -319,9 +322,14 @@ fn made_here(intent: &Intent, seen: &Observation) -> bool {
 
 /// Whether the kernel is too old, as `4.18.0-553.el8.x86_64` is. A release that does not begin with numbers is accepted.
 pub(super) fn is_too_old(release: &str) -> bool {
+    is_before(release, KERNEL_MIN)
+}
+
+/// Whether a release of the kernel is known to be before this version.
+pub(super) fn is_before(release: &str, version: (u32, u32)) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     let mut next = || numbers.next()?.parse::<u32>().ok();
-    matches!((next(), next()), (Some(major), Some(minor)) if (major, minor) < KERNEL_MIN)
+    matches!((next(), next()), (Some(major), Some(minor)) if (major, minor) < version)
 }
 
 /// Why the block device for etcd on that host cannot be used. `None`: it can, or there is none.

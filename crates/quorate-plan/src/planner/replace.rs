@@ -90,6 +90,7 @@ fn draft_exchange(
     convergence.leave_conntrack_limit(draft, &first);
     convergence.exchange(draft, &first, vec![with.clone()], leaving_nodes)?;
     convergence.secure(draft, with, [with]);
+    convergence.label(draft, with, [with]);
     convergence.monitor(draft, [with]);
     convergence.inherit_backups(draft, [with]);
     Ok(())
@@ -203,6 +204,7 @@ fn draft_in_place(
     }
     convergence.join(draft, &first, node)?;
     convergence.secure(draft, node, [node]);
+    convergence.label(draft, node, [node]);
     convergence.monitor(draft, [node]);
     convergence.inherit_backups(draft, [node]);
     Ok(())

@@ -142,5 +142,6 @@ fn join(
     convergence.hosts(draft);
     convergence.leave_conntrack_limit(draft, first);
     convergence.workers(draft, first);
+    convergence.label(draft, first, [node]);
     Ok(())
 }

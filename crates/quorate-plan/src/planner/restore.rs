@@ -552,6 +552,7 @@ impl<'a> Restoration<'a> {
         );
         for node in spec.control_plane.keys().take(1) {
             self.cluster.secure(draft, node, spec.control_plane.keys());
+            self.cluster.label(draft, node, spec.nodes());
         }
         let lacks_monitor = |node: &&NodeName| seen.monitor(node).is_none();
         self.cluster

@@ -183,6 +183,7 @@ pub(super) fn settings(
             .with_encryption(encryption::managed_path(intent, seen).as_deref()),
         without_kube_proxy: spec.network.without_kube_proxy,
         fixed_conntrack_limit: false,
+        proxy_mode: None,
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes.clone(),
         endpoint: spec.endpoint.clone(),

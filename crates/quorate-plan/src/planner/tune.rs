@@ -6,7 +6,7 @@ use super::{
     converge::Convergence,
     draft::Draft,
     maintain::interrupted,
-    preflight,
+    preflight, proxy_mode,
     rolling::{Roll, Visit, asked, votes},
 };
 use crate::{
@@ -106,7 +106,6 @@ fn add(
     };
     roll.convergence.keeps_logs_working()?;
     // The API servers only verify kubelets after all of them have their certificates.
-    let nodes = spec.control_plane.keys().chain(spec.workers.keys());
     let has_joined =
         |node: &&NodeName| seen.host(node).is_err() || next_boot::has_joined(spec, seen, node);
     if let Some(signer) = spec
@@ -116,7 +115,7 @@ fn add(
         .filter(|_| spec.settings.signs_kubelets)
     {
         roll.convergence
-            .secure(draft, signer, nodes.filter(has_joined));
+            .secure(draft, signer, spec.nodes().filter(has_joined));
     }
     for state in states {
         let node = &state.node.name.clone();
@@ -131,6 +130,10 @@ fn add(
             old_boot: None,
         };
         roll.add(draft, &[visit])?;
+    }
+    proxy_mode::add(roll.convergence, draft)?;
+    for first in spec.control_plane.keys().take(1) {
+        roll.convergence.label(draft, first, spec.nodes());
     }
     let flannel = spec
         .control_plane

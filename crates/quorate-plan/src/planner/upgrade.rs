@@ -287,7 +287,13 @@ pub(super) fn warnings(intent: &Intent, seen: &Observation, plan: &crate::Plan) 
         .filter(|_| renews(intent) && !plan.is_empty())
         .filter_map(warning)
         .chain(selinux_mount(intent, seen, plan))
+        .chain(ipvs(intent, seen, plan))
         .collect()
+}
+
+fn ipvs(intent: &Intent, seen: &Observation, plan: &crate::Plan) -> Option<String> {
+    let upgrades = matches!(intent.goal, Goal::Upgrade { .. }) && !plan.is_empty();
+    seen.api().ok()??.ipvs_warning().filter(|_| upgrades)
 }
 
 /// The warning before kubelets get `SELinuxMount`.

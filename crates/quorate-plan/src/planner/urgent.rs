@@ -77,6 +77,7 @@ pub(super) fn can_wait(step: &Step) -> bool {
                 | HostState::KubeletServing(_)
                 | HostState::Hardened(_)
                 | HostState::MetricsShared(_)
+                | HostState::NodesLabelled(_)
                 | HostState::Network(_)
                 | HostState::ClusterDns(_)
         ),

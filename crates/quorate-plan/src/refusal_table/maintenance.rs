@@ -174,6 +174,16 @@ macro_rules! maintenance_refusals {
         reason: String,
     } => "the hosts have no cluster, and a new one needs {reason}";
 
+    /// The cluster has a later version of Kubernetes than this program knows, and the operation depends on the version.
+    UnknownVersion = "unknown-version"; Permanent {
+        /// The command.
+        command: String,
+        /// That version.
+        version: String,
+        /// The last known minor version.
+        known: String,
+    } => "`{command}` depends on the version of Kubernetes, and {version} is newer than {known}, the last one that this Quorate knows: update Quorate";
+
     /// A step needs containerd, and the node has another container runtime.
     OtherRuntime = "other-runtime"; Settles {
         /// The node.

@@ -9,10 +9,14 @@ use super::{
     findings::Findings,
     hosts::{self, Found, Group, machines},
     inventory::{self, Groups, Inventory},
-    nets,
+    labels, nets,
     raw::{At, CniKey, File, Host, Key, ProviderKind},
 };
-use crate::{ClusterName, primitives::diagnostic::Code, spec::raw};
+use crate::{
+    ClusterName,
+    primitives::{diagnostic::Code, version::Version},
+    spec::raw,
+};
 
 /// The Kubernetes version, if the file has none.
 const KUBERNETES: &str = "1.35.4";
@@ -26,7 +30,9 @@ pub(super) fn check(
     mut file: File,
     inventory: impl FnOnce(&str) -> Option<Inventory>,
 ) -> Option<Spec> {
-    let settings = super::settings::check(findings, &mut file);
+    let written = file.kubernetes.as_ref().map_or(KUBERNETES, |at| &at.value);
+    let minor = Version::parse(written.trim_start_matches(['v', 'V'])).map(Version::minor);
+    let mut settings = super::settings::check(findings, &mut file, minor);
     let provider_span = file
         .provider
         .as_ref()
@@ -70,7 +76,7 @@ pub(super) fn check(
             .network
             .as_ref()
             .is_some_and(|network| cni(network.cni.clone()) == Cni::None);
-    let kubernetes = kubernetes(findings, file.kubernetes.as_ref(), may_exist);
+    let kubernetes = kubernetes(findings, file.kubernetes.as_ref(), kind, may_exist);
 
     let subnet = match kind {
         Some(ProviderKind::Local) => {
@@ -99,7 +105,8 @@ pub(super) fn check(
         control_plane.hosts.as_ref(),
         &control_plane.span,
     );
-    let workers = workers.map_or_else(Vec::new, |group| {
+    let workers_group = workers;
+    let workers = workers_group.as_ref().map_or_else(Vec::new, |group| {
         ways.group(
             findings,
             Group::WORKERS,
@@ -108,6 +115,24 @@ pub(super) fn check(
             &group.span,
         )
     });
+    settings.nodes = labels::check(&labels::Group {
+        nodes: &control_plane_nodes,
+        hosts: control_plane.hosts.as_ref(),
+        labels: control_plane.labels.as_ref(),
+        taints: control_plane.taints.as_ref(),
+        is_schedulable: control_plane.schedulable.is_some_and(|key| key.value),
+    });
+    if let Some(group) = &workers_group {
+        settings.nodes.extend(labels::check(&labels::Group {
+            nodes: &workers,
+            hosts: group.hosts.as_ref(),
+            labels: group.labels.as_ref(),
+            taints: group.taints.as_ref(),
+            is_schedulable: false,
+        }));
+    }
+    let balancer = endpoint.balancer.as_ref();
+    labels::none_on(findings, balancer.and_then(|group| group.hosts.as_ref()));
     let voters = given(control_plane.count.as_ref(), control_plane.hosts.as_ref());
     if let Some(At {
         value: voters,
@@ -231,6 +256,7 @@ fn given(count: Option<&At<u64>>, hosts: Option<&At<Vec<Host>>>) -> Key<u64> {
 fn kubernetes(
     findings: &mut Findings<'_>,
     key: Option<&At<String>>,
+    provider: Option<ProviderKind>,
     may_exist: bool,
 ) -> Option<String> {
     let Some(At { value, span }) = key else {
@@ -248,6 +274,22 @@ fn kubernetes(
     let supported = releases::listed(minors.clone());
     match numbers.as_deref() {
         Some([1, minor, _]) if minors.contains(minor) => Some(value.to_owned()),
+        // Its owner may have upgraded the cluster by other means.
+        Some([1, minor, _]) if minor > KNOWN.end() && provider != Some(ProviderKind::Local) => {
+            findings.report(Code::UnknownVersion, span.clone(), releases::unknown(value));
+            Some(value.to_owned())
+        }
+        Some([1, minor] | [1, minor, _])
+            if !may_exist && (*KNOWN.start()..*SUPPORTED.start()).contains(minor) =>
+        {
+            let message = format!("Kubernetes {value} is only supported in an existing cluster");
+            findings
+                .report(Code::UnsupportedVersion, span.clone(), message)
+                .label = format!("a new cluster needs {supported}");
+            findings.help("the file of an existing cluster has `network: { cni: none }`, whichever pod network runs, and its hosts' addresses");
+            findings.help("`quorate adopt` writes that file");
+            None
+        }
         Some([1, minor]) if minors.contains(minor) => {
             let found = findings.report(
                 Code::InexactVersion,

@@ -7,7 +7,7 @@ use super::{
     read::{Read, missing_key, present, shown, unknown_key, word},
     yaml::{Node, Value},
 };
-use crate::primitives::diagnostic::Code;
+use crate::{control_plane::settings::proxy::ProxyMode, primitives::diagnostic::Code};
 
 /// Reads the keys of a file. `None`: the file is no cluster file, and only that is reported.
 pub(super) fn read(findings: &mut Findings<'_>, root: &Node) -> Option<File> {
@@ -45,6 +45,9 @@ impl Read for At<Vec<Host>> {
     }
 }
 
+/// Pod networks that Quorate does not install by name.
+const OTHER_NETWORKS: [&str; 5] = ["antrea", "calico", "canal", "cilium", "kube-router"];
+
 impl Read for At<CniKey> {
     fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
         match &node.value {
@@ -68,7 +71,16 @@ impl Read for At<CniKey> {
             _ => {
                 let words = [("flannel", CniKey::Flannel), ("none", CniKey::None)];
                 let read = word(findings, node, &words);
-                if read.is_none() {
+                let is_named = |name: &&str| {
+                    node.text()
+                        .is_some_and(|text| text.eq_ignore_ascii_case(name))
+                };
+                if let Some(name) = OTHER_NETWORKS.into_iter().find(is_named) {
+                    findings.help(&format!(
+                        "for a new cluster, save its manifest beside this file, and write `cni: {{ manifest: {name}.yaml }}`"
+                    ));
+                    findings.help("if it runs already, or you install it yourself, write `cni: none`; see docs/guide/pod-network.md");
+                } else if read.is_none() {
                     findings.help("set a custom manifest with `cni: { manifest: FILE }`");
                 }
                 read
@@ -93,6 +105,20 @@ impl Read for At<BringUp> {
             ("oneByOne", BringUp::OneByOne),
         ];
         word(findings, node, &words)
+    }
+}
+
+impl Read for At<ProxyMode> {
+    fn read(findings: &mut Findings<'_>, node: &Node) -> Option<Self> {
+        let modes = [ProxyMode::Iptables, ProxyMode::Nftables];
+        let read = word(findings, node, &modes.map(|mode| (mode.name(), mode)));
+        if node
+            .text()
+            .is_some_and(|text| text.eq_ignore_ascii_case(ProxyMode::IPVS))
+        {
+            findings.help("IPVS is deprecated: without this key, a cluster that uses it keeps it");
+        }
+        read
     }
 }
 
@@ -131,6 +157,7 @@ mod tests {
             let object = match *group {
                 "the cluster file" => &schema,
                 "a host" => &schema["$defs"]["Host"],
+                "a volume" => &schema["$defs"]["Volume"],
                 "endpoint.balancer" => &schema["$defs"]["Balancer"],
                 "etcd.timers" => &schema["$defs"]["EtcdTimers"]["oneOf"][2],
                 // The schema generator writes required groups inline.

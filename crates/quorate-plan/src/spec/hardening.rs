@@ -81,14 +81,7 @@ fn audit_policy() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{control_plane::settings::SettingsSpec, spec::parse};
-
-    fn settings(lines: &str) -> Option<SettingsSpec> {
-        let text = format!(
-            "apiVersion: quorate/v1\nname: a\nprovider: {{ kind: local }}\ncontrolPlane: {{ count: 3 }}\n{lines}"
-        );
-        parse(&text, "a.yaml").ok().map(|(spec, _)| spec.settings)
-    }
+    use crate::spec::settings::tests::settings;
 
     #[test]
     fn hardening_implies_the_two_other_keys() {

@@ -15,6 +15,9 @@ mod findings;
 mod hardening;
 mod hosts;
 mod inventory;
+mod kubelet;
+mod kubelet_fields;
+mod labels;
 pub mod monitoring;
 mod nets;
 mod network;
@@ -30,6 +33,7 @@ mod settings;
 mod system;
 mod target_group;
 mod timers;
+mod volumes;
 mod yaml;
 
 use std::{
@@ -42,7 +46,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ClusterName, NodeName,
-    control_plane::{settings::SettingsSpec, timers::TimersSpec},
+    control_plane::{
+        settings::{
+            SettingsSpec,
+            node::{self, NodeSettings},
+        },
+        timers::TimersSpec,
+    },
     primitives::address::{EndpointName, Peer},
     spec::{monitoring::MonitoringSpec, schedule::BackupSchedule},
 };
@@ -314,6 +324,11 @@ impl Spec {
             )
     }
 
+    /// The names of the control-plane nodes, then those of the workers.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeName> {
+        self.control_plane.keys().chain(self.workers.keys())
+    }
+
     /// The machine of that name.
     pub fn machine(&self, node: &NodeName) -> Option<&Machine> {
         let balancer = match &self.balancer {
@@ -334,6 +349,14 @@ impl Spec {
             name: node.clone(),
             address: machine.address,
         })
+    }
+
+    /// The labels and taints of a node. A zone whose name is no valid label only counts for the quorum.
+    pub fn node_settings(&self, name: &NodeName) -> NodeSettings {
+        let mut own = self.settings.nodes.get(name).cloned().unwrap_or_default();
+        let zone = self.machine(name).and_then(|machine| machine.zone.clone());
+        own.zone = zone.filter(|zone| node::is_value(zone) && !own.labels.contains_key(node::ZONE));
+        own
     }
 
     /// The control-plane nodes, as etcd needs them.

@@ -4,36 +4,22 @@
 //! A key is only added together with the code that uses it.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     ops::Range,
 };
 
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use schemars::JsonSchema;
 
 pub(super) use super::read::At;
 use super::{
     BringUp, LocalSystem,
     findings::Findings,
+    kubelet::Config,
+    labels::{Labels, Taints},
     read::{Group, Read, word},
     yaml::Node,
 };
-use crate::control_plane::timers::EtcdTimersSpec;
-
-impl<T: JsonSchema> JsonSchema for At<T> {
-    fn inline_schema() -> bool {
-        T::inline_schema()
-    }
-    fn schema_name() -> Cow<'static, str> {
-        T::schema_name()
-    }
-    fn schema_id() -> Cow<'static, str> {
-        T::schema_id()
-    }
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        T::json_schema(generator)
-    }
-}
+use crate::control_plane::{settings::proxy::ProxyMode, timers::EtcdTimersSpec};
 
 /// A key's value. `None`: the key is missing, or was invalid and reported.
 pub(super) type Key<T> = Option<At<T>>;
@@ -49,25 +35,6 @@ pub(super) struct Mirrors(pub(super) BTreeMap<String, String>);
 /// The value of `extraArgs`: names with their values.
 #[derive(Debug)]
 pub(super) struct ExtraArgs(pub(super) Vec<(At<String>, String)>);
-
-impl JsonSchema for ExtraArgs {
-    fn schema_name() -> Cow<'static, str> {
-        "ExtraArgs".into()
-    }
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let value = json_schema!({ "type": ["string", "number", "boolean"] });
-        json_schema!({
-            "type": ["object", "array"],
-            "additionalProperties": value,
-            "items": {
-                "type": "object",
-                "properties": { "name": { "type": "string" }, "value": value },
-                "required": ["name", "value"],
-                "additionalProperties": false,
-            },
-        })
-    }
-}
 
 /// Declares groups of keys. An entry: `field = "key": optional Type,`. Fields after `+` are no keys.
 macro_rules! groups {
@@ -139,7 +106,8 @@ groups! {
         /// The cluster's name: 1 to 40 of a-z, 0-9 and `-`. Unique among the clusters of one operator.
         #[schemars(required)]
         name = "name": required At<String>,
-        /// The exact Kubernetes version: 1.34.x to 1.37.x, or from 1.29.x on for a cluster of another tool. Default: 1.35.4.
+        /// The exact Kubernetes version: 1.34.x to 1.37.x, or from 1.29.x on for a cluster of another tool. With a later one, only
+        /// [some commands](../runbooks/unknown-version.md) work. Default: 1.35.4.
         kubernetes = "kubernetes": optional At<String>,
         /// The API's stable name, and the load balancer behind it.
         endpoint = "endpoint": optional Endpoint,
@@ -230,6 +198,8 @@ groups! {
     ApiServer "apiServer" {
         /// Arguments without dashes: `{ NAME: VALUE }`, or `[{ name: NAME, value: VALUE }]`.
         extra_args = "extraArgs": optional ExtraArgs,
+        /// Paths of the host that it [mounts](settings.md#volumes).
+        extra_volumes = "extraVolumes": optional Vec<Volume>,
         /// A file with an audit `Policy`. The log is `/var/log/kubernetes/audit/audit.log`, and is rotated.
         audit_policy = "auditPolicy": optional At<String>,
         /// A file with an `AuthenticationConfiguration`, for OIDC.
@@ -246,12 +216,33 @@ groups! {
     ControllerManager "controllerManager" {
         /// Arguments without dashes: `{ NAME: VALUE }`, or `[{ name: NAME, value: VALUE }]`. `quorate tune` applies a change. Default: they stay as they are.
         extra_args = "extraArgs": optional ExtraArgs,
+        /// Paths of the host that it [mounts](settings.md#volumes).
+        extra_volumes = "extraVolumes": optional Vec<Volume>,
     }
 
     /// Settings of the schedulers.
     Scheduler "scheduler" {
         /// Arguments without dashes: `{ NAME: VALUE }`, or `[{ name: NAME, value: VALUE }]`. `quorate tune` applies a change. Default: they stay as they are.
         extra_args = "extraArgs": optional ExtraArgs,
+        /// Paths of the host that it [mounts](settings.md#volumes).
+        extra_volumes = "extraVolumes": optional Vec<Volume>,
+    }
+
+    /// A path of the host, as in kubeadm's `extraVolumes`.
+    Volume "a volume" {
+        /// Its name: up to 49 of a-z, 0-9 and `-`.
+        #[schemars(required)]
+        name = "name": required At<String>,
+        /// The absolute path on each control-plane node.
+        #[schemars(required)]
+        host_path = "hostPath": required At<String>,
+        /// The absolute path in the pod.
+        #[schemars(required)]
+        mount_path = "mountPath": required At<String>,
+        /// Default: `false`.
+        read_only = "readOnly": optional At<bool>,
+        /// What the kubelet expects on the host. Default: anything.
+        path_type = "pathType": optional At<PathType>,
     }
 
     /// Settings of the kubelets.
@@ -261,6 +252,12 @@ groups! {
         serving_certificates = "servingCertificates": optional At<bool>,
         /// Arguments without dashes: `{ NAME: VALUE }`, or `[{ name: NAME, value: VALUE }]`. `quorate tune` applies a change. Default: they stay as they are.
         extra_args = "extraArgs": optional ExtraArgs,
+        /// Fields of the [KubeletConfiguration](settings.md#the-kubelets-configuration) of all nodes, such as `maxPods`. `quorate tune` applies a change.
+        config = "config": optional Config,
+        /// Fields that replace those of `config` on control-plane nodes.
+        control_plane_config = "controlPlaneConfig": optional Config,
+        /// Fields that replace those of `config` on workers.
+        worker_config = "workerConfig": optional Config,
     }
 
     /// Settings of etcd.
@@ -333,6 +330,12 @@ groups! {
         /// Default: it stays as it is, which is 15 in a new cluster.
         #[schemars(range(min = 5, max = 300))]
         leader_lease_s = "leaderLeaseSeconds": optional_seconds At<u64>,
+        /// `true`: they also run workloads, because they lack kubeadm's taint. Default: `false`.
+        schedulable = "schedulable": optional At<bool>,
+        /// [Labels](settings.md#labels-and-taints) of all control-plane nodes, as `{ KEY: VALUE }`. `quorate apply` applies a change.
+        labels = "labels": optional Labels,
+        /// Taints of all control-plane nodes, each as `KEY=VALUE:EFFECT`, or with `key`, `value` and `effect`.
+        taints = "taints": optional Taints,
     }
 
     /// The workers.
@@ -342,6 +345,10 @@ groups! {
         count = "count": optional At<u64>,
         /// Existing hosts for workers: up to 5000.
         hosts = "hosts": optional At<Vec<Host>>,
+        /// [Labels](settings.md#labels-and-taints) of all workers, as `{ KEY: VALUE }`. `quorate apply` applies a change.
+        labels = "labels": optional Labels,
+        /// Taints of all workers, each as `KEY=VALUE:EFFECT`, or with `key`, `value` and `effect`.
+        taints = "taints": optional Taints,
     }
 
     /// A host.
@@ -353,8 +360,12 @@ groups! {
         /// The IPv4 address that the other hosts connect to. Optional for local
         /// hosts: cp-4 gets the address that it would have with `count`, and a host with another name gets an address by its position in the list.
         address = "address": optional At<String>,
-        /// Failure zone, such as an availability zone or a rack.
+        /// Failure zone, such as an availability zone or a rack. It becomes the label `topology.kubernetes.io/zone` of a node that has none.
         zone = "zone": optional At<String>,
+        /// [Labels](settings.md#labels-and-taints) of its node, as `{ KEY: VALUE }`. `quorate apply` applies a change.
+        labels = "labels": optional Labels,
+        /// Taints of its node, each as `KEY=VALUE:EFFECT`, or with `key`, `value` and `effect`.
+        taints = "taints": optional Taints,
         /// A dedicated block device for etcd's data, such as `/dev/disk/by-id/…`, for existing control-plane nodes. Quorate formats and mounts an
         /// empty device and refuses any other. With Terraform, the modules set it. Default: the disk of `/var/lib`.
         etcd_device = "etcdDevice": optional At<String>,
@@ -381,6 +392,8 @@ groups! {
         /// Whether Quorate installs kube-proxy. Set `false` if the pod network replaces it; an installed one is not deleted. A cluster of another
         /// tool never gets one. Default: `true`.
         kube_proxy = "kubeProxy": optional At<bool>,
+        /// [Its mode](settings.md#kube-proxys-mode). `quorate tune` applies a change. Default: it stays as it is, which is `iptables` in a new cluster.
+        kube_proxy_mode = "kubeProxyMode": optional At<ProxyMode>,
         /// Addresses of pods. Every node gets a /24. Default: 10.244.0.0/16.
         pods = "pods": optional At<String>,
         /// Addresses of services. Default: 10.96.0.0/12.
@@ -464,6 +477,20 @@ words! {
         Managed = "managed",
         /// You manage it in DNS. `apply` starts once it resolves on all hosts.
         Unmanaged = "unmanaged",
+    }
+
+    /// What a volume is on the host.
+    PathType {
+        /// A folder that exists.
+        Directory = "Directory",
+        /// A folder that the kubelet creates if it is missing.
+        DirectoryOrCreate = "DirectoryOrCreate",
+        /// A file that exists.
+        File = "File",
+        /// A file that the kubelet creates if it is missing.
+        FileOrCreate = "FileOrCreate",
+        /// A socket that exists.
+        Socket = "Socket",
     }
 
     /// The format of a webhook's messages.
@@ -550,43 +577,6 @@ pub(super) enum CniKey {
     Manifest(String),
 }
 
-impl JsonSchema for CniKey {
-    fn schema_name() -> Cow<'static, str> {
-        "Cni".into()
-    }
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "description": "The pod network's plugin.",
-            "oneOf": [
-                { "const": "flannel", "description": "Flannel with VXLAN, from the components." },
-                { "const": "none", "description": "You install one. Nodes are not Ready before that." },
-                {
-                    "type": "object",
-                    "description": "Your own manifest.",
-                    "properties": { "manifest": {
-                        "type": "string",
-                        "minLength": 1,
-                        "description": "The manifest's file, relative to the cluster file."
-                    } },
-                    "required": ["manifest"],
-                    "additionalProperties": false,
-                },
-            ],
-        })
-    }
-}
-
 /// A group of keys, or `true` for its defaults. `None`: it is `false`.
 #[derive(Debug)]
 pub(super) struct Switch<T>(pub(super) Option<T>);
-
-impl<T: JsonSchema> JsonSchema for Switch<T> {
-    fn schema_name() -> Cow<'static, str> {
-        T::schema_name()
-    }
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let mut schema = T::json_schema(generator);
-        schema.insert("type".into(), serde_json::json!(["object", "boolean"]));
-        schema
-    }
-}

@@ -399,6 +399,32 @@ pub(super) fn is_short(findings: &mut Findings<'_>, node: &Node, what: &str) -> 
     count <= ITEMS_MAX
 }
 
+/// The entries of a map whose keys are not declared. A key that is there twice is reported, and left out.
+pub(super) fn entries<'n>(
+    findings: &mut Findings<'_>,
+    node: &'n Node,
+    what: &str,
+) -> Option<Vec<&'n Entry>> {
+    let Value::Map(all) = &node.value else {
+        findings.wrong_type(node.span.clone(), "names with values", node.kind());
+        return None;
+    };
+    if !is_short(findings, node, "keys") {
+        return None;
+    }
+    let mut unique: Vec<&Entry> = Vec::new();
+    for entry in all {
+        match unique.iter().find(|first| first.key == entry.key) {
+            Some(first) => {
+                let what = format!("`{}` is written twice in {what}", shown(&entry.key));
+                findings.twice(what, first.span.clone(), entry.span.clone());
+            }
+            None => unique.push(entry),
+        }
+    }
+    Some(unique)
+}
+
 /// Reads a value that must be one of several words, in any letter case.
 pub(super) fn word<T: Clone>(
     findings: &mut Findings<'_>,

@@ -1,11 +1,13 @@
 //! Reads and checks the arguments and files of components in a cluster file.
 
-use std::net::Ipv4Addr;
+use quorate_base::releases::NFTABLES_SINCE;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use super::{
     endpoint::dns_name,
     findings::Findings,
     hardening,
+    hosts::no_meaning,
     raw::{At, ExtraArgs, File, KEYS, Span},
     read::{Read, is_short, missing_key, shown, unknown_key},
     yaml::{Node, Value},
@@ -13,28 +15,43 @@ use super::{
 use crate::{
     control_plane::{
         inheritance::KUBELET,
-        settings::{API_SERVER, AUDIT_LOGS, SettingsSpec, place, reserved::objection},
+        settings::{
+            API_SERVER, AUDIT_LOGS, SettingsSpec, Volume, kubelet::KubeletConfig, place,
+            proxy::ProxyMode, reserved::objection,
+        },
     },
     primitives::diagnostic::Code,
 };
 
-pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpec {
+/// `minor` is that of the cluster's version. `None`: it is invalid.
+pub(super) fn check(
+    findings: &mut Findings<'_>,
+    file: &mut File,
+    minor: Option<u32>,
+) -> SettingsSpec {
     let mut spec = SettingsSpec::default();
     let server = file.api_server.take().unwrap_or_default();
     let kubelet = file.kubelet.take().unwrap_or_default();
     spec.hardens = file.hardening.take().is_some_and(|key| key.value);
     spec.encrypts = hardening::implied(findings, spec.hardens, file.encryption.take());
     spec.signs_kubelets = hardening::implied(findings, spec.hardens, kubelet.serving_certificates);
+    spec.proxy_mode = proxy_mode(findings, file, minor);
+    let manager = file.controller_manager.take().unwrap_or_default();
+    let scheduler = file.scheduler.take().unwrap_or_default();
+    for (component, given) in [
+        (API_SERVER, server.extra_volumes),
+        ("kube-controller-manager", manager.extra_volumes),
+        ("kube-scheduler", scheduler.extra_volumes),
+    ] {
+        if let Some(given) = given {
+            let own = spec.components.0.entry(component.into()).or_default();
+            own.volumes = super::volumes::check(findings, given);
+        }
+    }
     let groups = [
         (API_SERVER, server.extra_args),
-        (
-            "kube-controller-manager",
-            (file.controller_manager.take()).and_then(|group| group.extra_args),
-        ),
-        (
-            "kube-scheduler",
-            file.scheduler.take().and_then(|group| group.extra_args),
-        ),
+        ("kube-controller-manager", manager.extra_args),
+        ("kube-scheduler", scheduler.extra_args),
         (
             "etcd",
             file.etcd.as_mut().and_then(|group| group.extra_args.take()),
@@ -51,12 +68,32 @@ pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpe
                 let message = format!("{component} cannot get the argument `{name}`");
                 findings.report(Code::BadArgument, span, message).label =
                     "Quorate signs the kubelets' serving certificates in this cluster".into();
-            } else if is_allowed(findings, component, (&name, &value), span.clone())
-                && let Some(value) = as_number(findings, &name, value, span)
+            } else if is_allowed(
+                findings,
+                component,
+                (&name, &value),
+                &own.volumes,
+                span.clone(),
+            ) && let Some(value) = as_number(findings, &name, value, span)
             {
                 own.arguments.entry(name).or_default().push(value);
             }
         }
+    }
+    let configs = [
+        kubelet.config,
+        kubelet.control_plane_config,
+        kubelet.worker_config,
+    ];
+    if configs.iter().any(Option::is_some) {
+        let own = spec.components.0.entry(KUBELET.into()).or_default();
+        let [common, control_plane, workers] =
+            configs.map(|config| super::kubelet::check(findings, config, minor, own));
+        own.config = KubeletConfig {
+            common,
+            control_plane,
+            workers,
+        };
     }
     if let Some(files) = server.extra_files {
         spec.components.0.entry(API_SERVER.into()).or_default();
@@ -116,10 +153,24 @@ pub(super) fn check(findings: &mut Findings<'_>, file: &mut File) -> SettingsSpe
     spec
 }
 
+fn proxy_mode(findings: &mut Findings<'_>, file: &File, minor: Option<u32>) -> Option<ProxyMode> {
+    let network = file.network.as_ref()?;
+    let At { value, span } = network.kube_proxy_mode.clone()?;
+    if network.kube_proxy.as_ref().is_some_and(|key| !key.value) {
+        no_meaning(findings, span, "kubeProxyMode", "`kubeProxy` is `false`");
+    } else if value == ProxyMode::Nftables && minor.is_some_and(|minor| minor < NFTABLES_SINCE) {
+        let message = "kube-proxy cannot get the mode nftables";
+        findings.report(Code::BadArgument, span, message).label =
+            format!("it needs Kubernetes 1.{NFTABLES_SINCE} or later");
+    }
+    Some(value)
+}
+
 fn is_allowed(
     findings: &mut Findings<'_>,
     component: &str,
     (name, value): (&str, &str),
+    volumes: &BTreeMap<String, Volume>,
     span: Span,
 ) -> bool {
     // Kubernetes' components also accept `_` for `-`, which would get around the table.
@@ -129,7 +180,7 @@ fn is_allowed(
     } else if name.is_empty() || !name.chars().all(is_plain) {
         Some("a name consists of a-z, 0-9 and `-`")
     } else {
-        objection(component, name, value)
+        objection(component, (name, value), volumes)
     };
     if let Some(why) = why {
         let message = format!("{component} cannot get the argument `{}`", shown(name));
@@ -259,15 +310,24 @@ impl Read for ExtraArgs {
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::spec::parse;
+pub(super) mod tests {
+    use crate::{control_plane::settings::SettingsSpec, spec::parse};
 
-    fn flags(lines: &str, component: &str) -> Vec<String> {
+    /// The settings of a file with these lines. `None`: it is invalid.
+    pub(in crate::spec) fn settings(lines: &str) -> Option<SettingsSpec> {
         let text = format!(
             "apiVersion: quorate/v1\nname: a\nprovider: {{ kind: local }}\ncontrolPlane: {{ count: 3 }}\n{lines}"
         );
-        let (spec, _) = parse(&text, "a.yaml").unwrap();
-        spec.settings.components.of(component).flags().collect()
+        parse(&text, "a.yaml").ok().map(|(spec, _)| spec.settings)
+    }
+
+    fn flags(lines: &str, component: &str) -> Vec<String> {
+        settings(lines)
+            .unwrap()
+            .components
+            .of(component)
+            .flags()
+            .collect()
     }
 
     #[test]

@@ -72,6 +72,7 @@ mod monitored;
 mod network;
 mod nftables;
 mod node_deleted;
+mod nodes_labelled;
 mod objects_rewritten;
 mod old_address;
 mod peer_proxy_recorded;
@@ -79,6 +80,8 @@ mod ports_opened;
 mod prepared;
 mod proxy;
 mod proxy_config;
+mod proxy_mode_stored;
+mod proxy_switched;
 mod rebooted;
 mod registered;
 mod reset;
@@ -332,6 +335,7 @@ macro_rules! host_states {
             network::Network = "network",
             nftables::Nftables = "nftables",
             node_deleted::NodeDeleted = "nodeGone",
+            nodes_labelled::NodesLabelled = "nodesLabelled",
             objects_rewritten::ObjectsRewritten = "objectsRewritten",
             old_address::OldAddress = "oldAddress",
             peer_proxy_recorded::PeerProxyRecorded = "peerProxyRecorded",
@@ -339,6 +343,8 @@ macro_rules! host_states {
             prepared::Prepared = "prepared",
             proxy::Proxy = "proxy",
             proxy_config::ProxyConfig = "proxyConfig",
+            proxy_mode_stored::ProxyModeStored = "proxyModeStored",
+            proxy_switched::ProxySwitched = "proxySwitched",
             rebooted::Rebooted = "rebooted",
             registered::Registered = "registered",
             reset::Reset = "reset",

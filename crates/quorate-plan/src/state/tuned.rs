@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     Missing, NodeName, Observation, Spec,
-    control_plane::{settings::Settings, timers::TimerFlags},
+    control_plane::{inheritance::KUBELET, settings::Settings, timers::TimerFlags},
     kubeadm::Peer,
     observation::HostFacts,
 };
@@ -60,6 +60,12 @@ impl Tuned {
         let (applied, manifests) = (&facts.maintenance.get()?.settings, facts.manifests.get()?);
         let components = self.settings.differing(applied, manifests);
         let mut found: Vec<String> = components.map(str::to_owned).collect();
+        if facts.maintenance.get()?.lacks_kubelet_field
+            && self.settings.0.contains_key(KUBELET)
+            && !found.iter().any(|name| name == KUBELET)
+        {
+            found.push(KUBELET.to_owned());
+        }
         if !self.sans.is_empty() {
             let certificate = facts.pki.get()?.certificates.get("pki/apiserver.crt");
             if !certificate.is_some_and(|own| own.sans.is_superset(&self.sans)) {
@@ -98,6 +104,12 @@ impl EndState for Tuned {
             let folder = component.folder().unwrap_or_default();
             let files = component.files.keys();
             lines.extend(files.map(|file| format!("file {folder}/{file}")));
+            let volumes = component.volumes.values();
+            lines.extend(
+                volumes.map(|one| format!("{name} mounts {} at {}", one.host_path, one.mount_path)),
+            );
+            let fields = component.config.own().into_iter();
+            lines.extend(fields.map(|(field, value)| format!("{name} {field}: {value}")));
         }
         lines.extend(self.sans.iter().map(|san| format!("name {san}")));
         lines

@@ -1,10 +1,13 @@
 //! The host is a worker.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, api};
 use crate::{
     NodeName, Observation,
+    control_plane::settings::node::Taint,
     kubeadm::{ClusterSettings, Peer},
 };
 
@@ -15,6 +18,9 @@ pub struct Worker {
     pub settings: ClusterSettings,
     /// This host.
     pub node: Peer,
+    /// The taints with which it registers, so that no pod gets there first.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub taints: BTreeSet<Taint>,
 }
 
 impl EndState for Worker {

@@ -32,6 +32,8 @@ fn lease(seen: &mut Observation, seconds: u64) {
     let object = Node {
         other_flannel_address: None,
         other_calico_address: None,
+        settings: Default::default(),
+        has_other_zone: false,
         ready: true,
         reason: String::new(),
         pressures: BTreeSet::new(),

@@ -183,6 +183,7 @@ pub fn ready_api(ready: bool) -> ApiView {
         forbids_admin: false,
         calico_guesses_addresses: false,
         proxy_sets_conntrack_limit: Seen::now(false),
+        proxy_mode: Seen::now(None),
         unreachable_webhooks: untold(),
         absent_objects: untold(),
         readyz: Readyz {

@@ -181,6 +181,7 @@ impl Rig {
             backups: None,
             look: Look {
                 compatibility: false,
+                proxy_mode: false,
                 cluster: "demo".parse().expect("a name"),
                 endpoint: None,
                 dns: None,

@@ -207,6 +207,8 @@ pub fn repair() -> Procedure {
     let gone = Node {
         other_flannel_address: None,
         other_calico_address: None,
+        settings: Default::default(),
+        has_other_zone: false,
         ready: false,
         reason: "Kubelet stopped posting node status.".into(),
         control_plane: true,

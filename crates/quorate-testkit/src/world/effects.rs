@@ -239,6 +239,7 @@ impl Effect for state::Worker {
         let Self {
             settings,
             node: peer,
+            taints: _,
         } = self;
         let applied = &mut world.machine_mut(node).disk.maintenance.settings;
         applied.copy("kubelet", &settings.extra);
@@ -460,6 +461,7 @@ impl World {
         kube.cluster_info = Some(format!("https://{}", settings.endpoint));
         if settings.needs_kube_proxy() && kube.workloads.insert(KUBE_PROXY.into()) {
             kube.proxy_sets_conntrack_limit = !settings.fixed_conntrack_limit;
+            kube.proxy_mode = settings.proxy_mode.map(|mode| mode.to_string());
         }
         Ok(())
     }

@@ -31,6 +31,10 @@ pub struct Kube {
     pub workloads: BTreeSet<String>,
     /// kube-proxy's configuration has no value for `conntrack.maxPerCore`.
     pub proxy_sets_conntrack_limit: bool,
+    /// The mode in kube-proxy's configuration. `None`: the default.
+    pub proxy_mode: Option<String>,
+    /// The modes of its pods that have started before that was changed.
+    pub earlier_proxy_modes: BTreeMap<NodeName, String>,
     /// The node that all pods of cluster DNS were scheduled on. `None`: they run on two nodes, as soon as there are two.
     pub dns_on: Option<NodeName>,
     /// Cluster DNS has Quorate's spread constraint: the scheduler puts at most one of its two pods on a node.

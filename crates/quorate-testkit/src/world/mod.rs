@@ -29,6 +29,7 @@ pub mod nlb;
 mod old;
 mod report;
 pub mod restore;
+mod settings;
 mod sharing;
 mod system;
 mod tick;

@@ -136,21 +136,25 @@ impl World {
         )
     }
 
-    /// Makes the running cluster one that kubeadm of this version has created.
+    /// Makes the running cluster one that kubeadm of this version has created. An unknown version keeps its etcd.
     pub(crate) fn age(&mut self, kubernetes: &str) {
         let etcd = Version::parse(kubernetes)
-            .and_then(Version::default_etcd)
-            .expect("a known version");
+            .expect("a version")
+            .default_etcd();
         let nodes: Vec<NodeName> = self.machines.keys().cloned().collect();
         for node in &nodes {
             let disk = &mut self.machine_mut(node).disk;
             if disk.kubeconfigs.contains_key("kubelet.conf") {
                 disk.kubernetes = kubernetes.into();
             }
-            for (name, manifest) in &mut disk.manifests {
+            for (name, manifest) in disk
+                .manifests
+                .iter_mut()
+                .filter(|(name, _)| *name != "etcd")
+            {
                 manifest.image = format!("registry.k8s.io/{name}:v{kubernetes}");
             }
-            if disk.manifests.contains_key("etcd") {
+            if let Some(etcd) = etcd.filter(|_| disk.manifests.contains_key("etcd")) {
                 self.give_etcd(node, &format!("registry.k8s.io/etcd:{etcd}-0"));
             }
         }
@@ -202,6 +206,8 @@ impl World {
                 self.others_with_endpoint(None);
                 self.foreign = true;
             }
+            ["proxy-mode", mode] => (self.clusters.values_mut())
+                .for_each(|cluster| cluster.kube.proxy_mode = Some(mode.into())),
             ["network-image", image] => {
                 kubes.for_each(|kube| kube.network_image = Some(image.into()))
             }

@@ -104,7 +104,10 @@ impl World {
             dns: Seen::now(self.dns.map(|dns| self.dns_view(node, dns))),
             listening: Seen::now(listening(machine)),
             conversion: Seen::now(self.conversion_of(node)),
-            maintenance: Seen::now(disk.maintenance.clone()),
+            maintenance: Seen::now(quorate_plan::observation::Maintenance {
+                proxy_mode: self.running_proxy_mode(node),
+                ..disk.maintenance.clone()
+            }),
             old_address: Seen::now(disk.foreign.old_address.clone()),
             sharing: Seen::now(self.sharing(node)),
             backups: Seen::now(disk.backups.clone()),
@@ -290,6 +293,11 @@ impl World {
                 kube,
                 || seen("kube-proxy's configuration"),
                 |kube| kube.proxy_sets_conntrack_limit,
+            ),
+            proxy_mode: told(
+                kube,
+                || seen("kube-proxy's configuration"),
+                Kube::stored_proxy_mode,
             ),
             readyz,
             version,

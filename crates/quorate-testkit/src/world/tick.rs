@@ -442,6 +442,8 @@ impl World {
                 let object = kube.nodes.entry(node.clone()).or_insert_with(|| Node {
                     other_flannel_address: None,
                     other_calico_address: None,
+                    settings: Default::default(),
+                    has_other_zone: false,
                     ready: false,
                     reason: String::new(),
                     pressures: BTreeSet::new(),

@@ -177,6 +177,8 @@ fn verbs() -> Vec<(&'static str, World, Intent)> {
         let gone = quorate_plan::observation::Node {
             other_flannel_address: None,
             other_calico_address: None,
+            settings: Default::default(),
+            has_other_zone: false,
             ready: false,
             reason: "Kubelet stopped posting node status.".into(),
             pressures: BTreeSet::new(),

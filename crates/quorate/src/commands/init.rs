@@ -11,7 +11,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use quorate_bundle::Bundle;
-use quorate_plan::{ClusterName, Diagnostic, spec};
+use quorate_plan::{ClusterName, Diagnostic, derived::unknown_version, spec};
 
 use crate::{
     console::Console,
@@ -127,6 +127,11 @@ pub fn run(arguments: &Arguments, console: &mut Console) -> Result<(), Failure> 
     };
     let (spec, _) = spec::parse(&text(arguments, checked)?, &shown.to_string())
         .map_err(|found| invalid(&found))?;
+    if let Some(version) = unknown_version::in_file(&spec) {
+        return Err(Failure::usage(format!(
+            "these options give no valid cluster file: Kubernetes {version} is not supported"
+        )));
+    }
     let text = text(arguments, provider)?;
     if arguments.file == Path::new("-") {
         return console.data(&text);
@@ -211,6 +216,11 @@ kubernetes: {kubernetes}          # exact; docs/platforms.md has the supported v
 
 "
     );
+    let schedulable = if *workers == 0 {
+        ", schedulable: true"
+    } else {
+        ""
+    };
     out += &match provider {
         ProviderChoice::Local => format!(
             "\
@@ -220,7 +230,7 @@ endpoint:
   port: 6443
   balancer: {{ \"on\": controlPlane }}   # the control-plane nodes share an address, which survives the loss of any one
 
-controlPlane: {{ count: {control_plane_nodes} }}     # 3 survive the loss of one, 5 of two
+controlPlane: {{ count: {control_plane_nodes}{schedulable} }}     # 3 survive the loss of one, 5 of two
 workers: {{ count: {workers} }}
 
 {NETWORK}

@@ -16,8 +16,8 @@ use crate::{
 
 /// Apply the components' arguments, files and timers, one node at a time.
 ///
-/// Applies `apiServer`, `controllerManager`, `scheduler`, `etcd`, `kubelet` and `controlPlane.leaderLeaseSeconds` of the cluster file, and restarts
-/// the components that change. Also applies `encryption` and `hardening`. A component that does not start gets its previous settings back. Also corrects Flannel's addresses. Shows the plan and asks once.
+/// Applies `apiServer`, `controllerManager`, `scheduler`, `etcd`, `kubelet`, `network.kubeProxyMode` and `controlPlane.leaderLeaseSeconds` of the cluster file, and restarts
+/// the components that change. Also applies labels, taints, `encryption` and `hardening`. A static pod or kubelet that does not start gets its previous settings back. Also corrects Flannel's addresses. Shows the plan and asks once.
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:\n  quorate tune -f demo.yaml")]
 pub struct Arguments {

@@ -10,7 +10,10 @@ use quorate_backup::store::Store;
 use quorate_exec::operation::Planned;
 use quorate_plan::{
     Acceptance, Ensure, Goal, HostState, Intent, NodeName, Refusal,
-    planner::route::{self, Leg},
+    planner::{
+        route::{self, Leg},
+        version_refusal,
+    },
     primitives::version::Version,
     protocol::wire::BackupSource,
 };
@@ -142,6 +145,7 @@ pub(super) async fn find_route(
 ) -> Result<(route::Route, Vec<ClusterFile>), Failure> {
     let look = existing::look(cluster, Goal::PlanUpgrade, accepted, console, reach);
     let (intent, seen) = Box::pin(look).await?;
+    refuse(Vec::from_iter(version_refusal(&intent, &seen)), console)?;
     let waypoints = waypoints::all(cluster, named, &intent, &seen, console)?;
     let releases = waypoints
         .iter()

@@ -36,9 +36,11 @@ fn section(out: &mut String, root: &Value, property: &Value, path: &str) {
     table(out, root, group, &format!("`{path}`"));
     for (name, property) in group["properties"].as_object().into_iter().flatten() {
         section(out, root, property, &format!("{path}.{name}"));
-        // All hosts have the same keys, so that they are listed only once.
-        if path == "controlPlane" && name == "hosts" {
-            section(out, root, &property["items"], "a host");
+        // All hosts have the same keys, and so do all volumes. They are listed only once.
+        match (path, name.as_str()) {
+            ("controlPlane", "hosts") => section(out, root, &property["items"], "a host"),
+            ("apiServer", "extraVolumes") => section(out, root, &property["items"], "a volume"),
+            _ => {}
         }
     }
 }
@@ -85,7 +87,8 @@ fn kind(root: &Value, property: &Value) -> &'static str {
         Some("integer") => "number",
         Some("boolean") => "`true` or `false`",
         Some("array") if resolved["items"]["type"] == "string" => "list of texts",
-        Some("array") => "list of hosts",
+        Some("array") if resolved["items"]["$ref"] == "#/$defs/Host" => "list of hosts",
+        Some("array") => "list",
         Some("object") => "group",
         Some("string") => "text",
         None if resolved["properties"].is_object() => "group, `true` or `false`",

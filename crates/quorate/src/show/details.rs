@@ -23,7 +23,8 @@ pub fn of(step: &Step) -> Vec<String> {
 pub fn kubeadm(plan: &Plan, paint: Paint) -> String {
     // Only the step that installs kube-proxy has all of its settings.
     let all = || plan.steps().filter_map(settings);
-    let complete = all().find(|settings| settings.fixed_conntrack_limit);
+    let complete =
+        all().find(|settings| settings.fixed_conntrack_limit || settings.proxy_mode.is_some());
     let Some(settings) = complete.or_else(|| all().next()) else {
         return String::new();
     };

@@ -244,6 +244,8 @@ impl Stage {
         self.with_balancer_host(&file)?;
         // Scenarios turn it on themselves, or give the cluster an owner's configuration.
         let text = fs::read_to_string(&file)?.replace("\nencryption: true\n", "\n");
+        // They also add workers later, and rewrite this line.
+        let text = text.replace(", schedulable: true", "");
         fs::write(&file, text)?;
         Ok(file)
     }

@@ -109,6 +109,7 @@ mod tests {
                 .map(|(name, value)| (name.into(), vec![value.into()]))
                 .into(),
             files: [("audit.yaml".into(), "{}".into())].into(),
+            ..Component::default()
         };
         let (mut pod, none) = (original.clone(), Component::default());
         manifest(&mut pod, &none, &set, &[]).unwrap();

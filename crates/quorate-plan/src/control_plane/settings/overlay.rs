@@ -71,10 +71,12 @@ pub fn replace(parent: &mut Value, key: &str, is_replaced: impl Fn(&str) -> bool
     let (old, mut kept): (Vec<Value>, Vec<Value>) = items
         .into_iter()
         .partition(|item| item["name"].as_str().is_some_and(&is_replaced));
-    // kubeadm leaves out `readOnly: false`.
+    // kubeadm leaves out `readOnly: false` and `pathType: ""`.
     let is_same = |(old, new): (&Value, &Value)| {
         let mut fields = new.as_object().into_iter().flatten();
-        fields.all(|(key, value)| old[key] == *value || (old[key].is_null() && *value == false))
+        fields.all(|(key, value)| {
+            old[key] == *value || (old[key].is_null() && (*value == false || *value == ""))
+        })
     };
     if old.len() != new.len() || !old.iter().zip(&new).all(is_same) {
         kept.extend(new);
@@ -92,6 +94,7 @@ mod tests {
         let own = Component {
             arguments: [("v".to_owned(), vec!["2".to_owned()])].into(),
             files: [("a.yaml".to_owned(), "{}".to_owned())].into(),
+            ..Component::default()
         };
         let mut stored = json!({ "apiServer": {
             "extraArgs": [{ "name": "v", "value": "1" }, { "name": "other", "value": "x" }],

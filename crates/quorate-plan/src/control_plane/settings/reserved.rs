@@ -1,6 +1,8 @@
 //! The arguments that a cluster file may not set. Start at [`objection`].
 
-use super::{API_SERVER, AUDIT_LOGS};
+use std::{collections::BTreeMap, path::Path};
+
+use super::{API_SERVER, AUDIT_LOGS, Volume};
 use crate::{control_plane::inheritance::KUBELET, primitives::secrets};
 
 const CERTIFICATES: &str = "Quorate manages the certificates and keys, and their files";
@@ -46,8 +48,12 @@ const RESERVED: &[(&str, &str, &str)] = &[
     (KUBELET, "manifest-url-header", SECRET),
 ];
 
-/// Why a component may not get this argument. `None`: it may.
-pub(crate) fn objection(component: &str, name: &str, value: &str) -> Option<&'static str> {
+/// Why a component with these volumes may not get this argument. `None`: it may.
+pub(crate) fn objection(
+    component: &str,
+    (name, value): (&str, &str),
+    volumes: &BTreeMap<String, Volume>,
+) -> Option<&'static str> {
     let is_it = |pattern: &str| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
         (Some(end), _) => name.ends_with(end),
         (_, Some(beginning)) => name.starts_with(beginning),
@@ -58,7 +64,12 @@ pub(crate) fn objection(component: &str, name: &str, value: &str) -> Option<&'st
         return Some(why);
     }
     let has = |part: &str| value.split(',').any(|one| one == part);
-    let is_log = |file: &str| file.starts_with('/') && !file.contains("..");
+    let is_in = |folder: &str| Path::new(value).starts_with(folder) && !value.contains("..");
+    let is_writable = || {
+        let mut volumes = volumes.values();
+        (is_in(AUDIT_LOGS) && Path::new(value) != Path::new(AUDIT_LOGS))
+            || volumes.any(|one| !one.read_only && is_in(&one.mount_path))
+    };
     // The kubelet's arguments are words in an environment file, and timers are added to the other manifests line by line.
     let needs_quotes = |c: char| c.is_whitespace() || "\"'`\\$".contains(c);
     match name {
@@ -78,9 +89,9 @@ pub(crate) fn objection(component: &str, name: &str, value: &str) -> Option<&'st
         "authorization-mode" if component == API_SERVER && !(has("Node") && has("RBAC")) => {
             Some("kubelets and controllers need the modes Node and RBAC")
         }
-        "audit-log-path" if value != "-" && !value.strip_prefix(AUDIT_LOGS).is_some_and(is_log) => {
-            Some("the API server can only write to a file in /var/log/kubernetes/audit, or to `-`")
-        }
+        "audit-log-path" if value != "-" && !is_writable() => Some(
+            "the API server can only write to a file in /var/log/kubernetes/audit or in `extraVolumes`, or to `-`",
+        ),
         _ => None,
     }
 }

@@ -260,7 +260,12 @@ The URLs of a heartbeat and a webhook are secrets. Put each into a file of its o
 the same port. So use either `metricsFrom`, or the arguments `bind-address` and `listen-metrics-urls`.";
     BadArgument = "Q0420", "argument that a component cannot get", "\
 `extraArgs` has names without dashes, each with a value. Quorate refuses arguments that it sets for each node, those that would break etcd's quorum,
-the endpoint, health checks or certificates, and values with a password. The message has the reason, and the key to use instead if there is one.";
+the endpoint, health checks or certificates, and values with a password. The message has the reason, and the key to use instead if there is one.
+
+The same goes for the fields of the kubelet's `config`, and for `extraVolumes` at a path that kubeadm or Quorate mounts.";
+    BadLabel = "Q0421", "label or taint that a node cannot get", "\
+Labels and taints follow Kubernetes' syntax: `labels: { example.org/disk: ssd }`, `taints: [\"dedicated=gpu:NoSchedule\"]`. The effect of a taint is
+`NoSchedule`, `PreferNoSchedule` or `NoExecute`. Keys that the kubelet, a controller or Quorate sets are refused.";
 
     // 05: warnings.
     LoadBalancerName = "Q0501", "endpoint that is a cloud load balancer's own name", "\
@@ -297,4 +302,7 @@ node is lost:
 
 `plan`, `apply` and `status` show which records to add and which to remove. A load balancer does all this automatically: Quorate's on two hosts,
 or an existing one.";
+    UnknownVersion = "Q0508", "Kubernetes version that is newer than this Quorate", "\
+This Quorate does not know the images, flags and configuration of that version. `status`, `backup` and `certs renew` work. Commands that create,
+join, configure or upgrade nodes are refused: `quorate explain unknown-version` lists them. Update Quorate, or correct the version if it is mistyped.";
 }

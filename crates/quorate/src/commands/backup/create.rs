@@ -61,6 +61,7 @@ pub(in crate::commands) async fn create(
             "{other} is not a control-plane node of this cluster"
         )));
     }
+    cluster.say_version_warning(console);
     let bucket = arguments.bucket.open(&cluster.spec.name).await?;
     let named = arguments.recipients.named()?;
     let intent = cluster.intent_for_looking()?;

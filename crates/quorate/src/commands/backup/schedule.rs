@@ -77,6 +77,7 @@ pub(super) async fn run(
     let verb = &arguments.verb;
     verb.check("backup schedule", console)?;
     let cluster = reach.cluster_file(&verb.file.file, console)?;
+    cluster.say_version_warning(console);
     let named = arguments.recipients.named()?;
     let changes_key = arguments.own_key || !named.is_empty();
     if (cluster.spec.backups.is_some() && arguments.changes())

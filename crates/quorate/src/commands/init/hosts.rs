@@ -129,7 +129,10 @@ impl HostArguments {
             None => "# Your load balancer, which forwards to port 6443 of the control-plane nodes, and checks their /readyz.\n  balancer: { kind: external }".to_owned(),
         };
         let workers = match hosts.worker.as_slice() {
-            [] => "workers: { hosts: [] }\n".to_owned(),
+            [] => {
+                "  schedulable: true          # they also run your pods\nworkers: { hosts: [] }\n"
+                    .to_owned()
+            }
             some => format!("workers:\n  hosts:\n{}", list("w", some)),
         };
         format!(
