@@ -48,6 +48,17 @@ impl Cluster {
     ) -> Result<Self> {
         let file = stage.local_cluster(name, subnet, control_plane_nodes, workers)?;
         fs::write(&file, fs::read_to_string(&file)? + lines)?;
+        Self::of_file(stage, name, file, (control_plane_nodes, workers), secrets)
+    }
+
+    /// Creates the cluster of a file that has these numbers of nodes, with their usual names.
+    pub fn of_file(
+        stage: &mut Stage,
+        name: &'static str,
+        file: String,
+        (control_plane_nodes, workers): (u8, u8),
+        secrets: usize,
+    ) -> Result<Self> {
         stage.succeed(&["apply", "--yes", "-f", &file])?;
         let api = Api::of(stage, &file, None)?;
         secrets::create(stage, &api, secrets)?;

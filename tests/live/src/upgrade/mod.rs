@@ -6,6 +6,7 @@ mod etcd;
 pub mod minor;
 mod packages;
 pub mod patch;
+mod settings;
 
 use crate::catalogue::{Chain, Need, PATCH_PAIR, Scenario, Tier};
 
@@ -30,6 +31,17 @@ pub const CHAINS: &[Chain] = &[
             name: "upgrade-patch",
             about: "under load: a patch upgrade and a reboot of all nodes, without a failed request on an established connection",
             run: patch::run,
+        }],
+    },
+    Chain {
+        name: "upgrade-settings",
+        tier: Tier::Full,
+        kubernetes: PATCH_PAIR,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "upgrade-settings",
+            about: "kubelets' fields, labels, taints, volumes and kube-proxy's mode change, and outlast replacements, an upgrade and a restore",
+            run: settings::run,
         }],
     },
     Chain {
