@@ -225,7 +225,8 @@ pub fn listings(hosts: &Bare, on: &[&str]) -> Result<BTreeSet<String>> {
              -path /var/lib/systemd -o -path /var/lib/sudo -o -path /var/lib/private -o -path /var/lib/dbus \
              -o -path /var/lib/kubelet/pods -o -path /var/lib/kubelet/plugins -o -path /var/lib/etcd -o -path /var/lib/quorate/bin \
              -o -path /var/lib/containerd -o -path /var/lib/cni \
-             -o -name fence.json -o -name '*monitor-state*' -o -name cpu_manager_state -o -name memory_manager_state -o -name ld.so.cache \\) \
+             -o -name fence.json -o -name '*monitor-state*' -o -path '/var/lib/kubelet/*_state' \
+             -o -path /var/lib/kubelet/device-plugins -o -path /var/lib/kubelet/checkpoints -o -name ld.so.cache \\) \
              -prune -o \\( -type f -o -type l \\) -printf '%p %s %T@ %m %U\\n'",
         )?;
         all.extend(said.lines().map(|line| format!("{host}: {line}")));
