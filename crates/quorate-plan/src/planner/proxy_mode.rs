@@ -47,15 +47,21 @@ pub(super) fn add(convergence: &Convergence<'_>, draft: &mut Draft) -> Result<()
     let has_joined =
         |node: &&NodeName| seen.host(node).is_err() || next_boot::has_joined(spec, seen, node);
     let nodes = Vec::from_iter(spec.nodes().filter(has_joined));
+    // A kube-proxy that is not healthy reports no mode, and may have left rules of the stored one.
+    let api = seen.api().ok().flatten();
+    let mut has_ipvs = match api {
+        Some(api) => api.proxy_mode.get()?.as_deref() == Some(ProxyMode::IPVS),
+        None => false,
+    };
     // kube-proxy removes the old rules before it tests the new mode, so all nodes are checked first.
     for node in &nodes {
         let facts = seen.host(node)?;
         unfit(spec, node, facts.machine.get()?).map_or(Ok(()), Err)?;
-        let running = facts.maintenance.get()?.proxy_mode.as_deref();
-        if mode == ProxyMode::Iptables && running == Some(ProxyMode::IPVS) {
-            let wanted = "iptables: change to nftables first, which removes the rules of IPVS";
-            return Err(unchangeable(ProxyMode::IPVS, wanted.to_owned()));
-        }
+        has_ipvs |= facts.maintenance.get()?.proxy_mode.as_deref() == Some(ProxyMode::IPVS);
+    }
+    if has_ipvs && mode == ProxyMode::Iptables {
+        let wanted = "iptables: change to nftables first, which removes the rules of IPVS";
+        return Err(unchangeable(ProxyMode::IPVS, wanted.to_owned()));
     }
     let stored = asked(first, state::ProxyModeStored { mode });
     draft.stage(seen, "Configure kube-proxy", None, vec![stored]);
