@@ -1,6 +1,8 @@
 //! Builds what tests and the quickstart need: the static `quorate` binary, and bundles.
 
 use std::{
+    fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
@@ -247,20 +249,45 @@ const FAST_GO: [(&str, &str); 2] = [("GOGC", "off"), ("GOMEMLIMIT", "1500MiB")];
 /// # Errors
 /// If the build fails.
 pub fn bundle(progress: &mut Progress, quorate: &Path, kubernetes: &str) -> Result<PathBuf> {
-    progress.build_open(
-        &format!("Build the components of Kubernetes {kubernetes}"),
-        &mut bundle_command(quorate, kubernetes),
-    )?;
+    let mut command = match kubernetes {
+        NEXT => command_with_sources(quorate, kubernetes, &next_sources()?),
+        _ => bundle_command(quorate, kubernetes),
+    };
+    let title = format!("Build the components of Kubernetes {kubernetes}");
+    progress.build_open(&title, &mut command)?;
     Ok(bundles().join(kubernetes))
+}
+
+/// The version that only tests build, from its release candidate.
+const NEXT: &str = "1.38.0";
+
+/// Links the sources in `bundle/` and those of [`NEXT`] into one folder.
+fn next_sources() -> Result<PathBuf> {
+    let sources = target_directory().join("next-sources");
+    if sources.exists() {
+        fs::remove_dir_all(&sources)?;
+    }
+    fs::create_dir_all(&sources)?;
+    for entry in fs::read_dir(root().join("bundle"))? {
+        let entry = entry?;
+        symlink(entry.path(), sources.join(entry.file_name()))?;
+    }
+    let next = root().join("tests/live/kubernetes-next");
+    symlink(next, sources.join(format!("kubernetes-{NEXT}")))?;
+    Ok(sources)
 }
 
 /// The command of [`bundle`].
 pub fn bundle_command(quorate: &Path, kubernetes: &str) -> Command {
+    command_with_sources(quorate, kubernetes, &root().join("bundle"))
+}
+
+fn command_with_sources(quorate: &Path, kubernetes: &str, sources: &Path) -> Command {
     let mut command = Command::new(quorate);
     command
         .current_dir(root())
         .args(["bundle", "build", "--kubernetes", kubernetes, "--sources"])
-        .arg(root().join("bundle"))
+        .arg(sources)
         .arg("--out")
         .arg(bundles().join(kubernetes))
         .arg("--cache")

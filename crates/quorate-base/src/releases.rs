@@ -128,6 +128,14 @@ pub const MINORS: &[Minor] = &[
         tags: &[tags(0, ["3.10.2", "v1.14.6", "3.7.0-0"])],
         removed_kubeadm_gates: &["NodeLocalCRISocket", "PublicKeysECDSA"],
     },
+    // From the source of v1.38.0-rc.0. The end of its support follows from the project's yearly schedule.
+    Minor {
+        minor: 38,
+        support_ends: "2028-02-28",
+        via_patch: 0,
+        tags: &[tags(0, ["3.10.2", "v1.15.0", "3.7.3-0"])],
+        removed_kubeadm_gates: &[],
+    },
 ];
 
 /// The numbers of [`MINORS`]: what an existing cluster may run.
@@ -198,6 +206,9 @@ pub const STATIC_PODS_STAND_ALONE_SINCE: u32 = 34;
 
 /// The first minor version that mounts all volumes with an SELinux label, instead of labelling their files.
 pub const SELINUX_MOUNT_SINCE: u32 = 37;
+
+/// The first minor version whose kubelet does not start if its subordinate IDs include 2^32 - 1.
+pub const CHECKS_SUBORDINATE_IDS_SINCE: u32 = 38;
 
 /// From this minor version on, `--peer-ca-file` alone turns the mixed version proxy on. Earlier API servers do not start with it.
 pub const PEER_PROXY_SINCE: u32 = 36;

@@ -196,7 +196,7 @@ mod tests {
         let err = version.kubeadm_tags().unwrap_err();
         assert_eq!(
             err.to_string(),
-            "Kubernetes 1.20.0: this program knows the image tags of 1.29 to 1.37 only"
+            "Kubernetes 1.20.0: this program knows the image tags of 1.29 to 1.38 only"
         );
     }
 }

@@ -35,13 +35,19 @@ impl<'a> Source<'a> {
                 is_prebuilt: true,
             });
         }
-        let dir = [request.kubernetes.to_string(), request.kubernetes.line()]
+        let (major, minor) = (request.kubernetes.major, request.kubernetes.minor);
+        // etcd stays the same for several minor versions of Kubernetes.
+        let oldest = if component.name == "etcd" { 0 } else { minor };
+        let lines = (oldest..=minor)
+            .rev()
+            .map(|minor| format!("{major}.{minor}"));
+        let dir = std::iter::once(request.kubernetes.to_string())
+            .chain(lines)
             .map(|version| {
                 request
                     .sources
                     .join(format!("{}-{version}", component.name))
             })
-            .into_iter()
             .find(|dir| dir.is_dir())
             .unwrap_or_else(|| request.sources.join(component.name));
         let path = dir.join("go.mod");

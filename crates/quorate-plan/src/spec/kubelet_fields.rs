@@ -79,7 +79,7 @@ pub(super) const SINCE: &[(&str, u32)] = &[
 /// The fields that it may not set, with the reason.
 #[rustfmt::skip]
 pub(super) const RESERVED: &[(&str, &str)] = &[
-    ("rotateCertificates tlsCertFile tlsPrivateKeyFile", "Quorate manages the certificates and keys, and their files"),
+    ("clientCertificateKeyAlgorithm rotateCertificates serverCertificateKeyAlgorithm tlsCertFile tlsPrivateKeyFile", "Quorate manages the certificates and keys, and their files"),
     ("serverTLSBootstrap", "nothing approves the kubelets' requests: write `kubelet: { servingCertificates: true }` instead"),
     ("authentication authorization enableDebuggingHandlers enableServer port", "`kubectl logs` and `exec` depend on kubeadm's value"),
     ("address cgroupDriver containerRuntimeEndpoint failCgroupV1 healthzBindAddress healthzPort imageServiceEndpoint podLogsDir providerID \

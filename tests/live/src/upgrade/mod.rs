@@ -4,6 +4,7 @@ mod containerd;
 mod converted;
 mod etcd;
 pub mod minor;
+mod next;
 mod packages;
 pub mod patch;
 mod settings;
@@ -53,6 +54,17 @@ pub const CHAINS: &[Chain] = &[
             name: "upgrade-two-minors",
             about: "one command takes 1.35 to 1.37; under load, a node returns from etcd 3.7 to 3.6, old API servers proxy a new resource, and the last member joins again",
             run: etcd::run,
+        }],
+    },
+    Chain {
+        name: "upgrade-next",
+        tier: Tier::Release,
+        kubernetes: next::VERSIONS,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "upgrade-next",
+            about: "1.37 becomes the release candidate of 1.38, on which nodes are replaced and a backup is restored",
+            run: next::run,
         }],
     },
     Chain {

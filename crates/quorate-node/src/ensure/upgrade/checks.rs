@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use quorate_base::releases::REFUSES_CGROUP_V1_SINCE;
+use quorate_base::releases::{CHECKS_SUBORDINATE_IDS_SINCE, REFUSES_CGROUP_V1_SINCE};
 use quorate_kube::Client;
 use quorate_plan::{
     derived::dry_run::FILES,
@@ -122,7 +122,26 @@ pub(super) async fn kubelet(
     found
         .blockers
         .extend(cgroup_blocker(cgroup, permits_v1, target));
+    // Without that program, the kubelet uses IDs of its own choice.
+    if target.minor() >= CHECKS_SUBORDINATE_IDS_SINCE && command::installed(work.paths, "getsubids")
+    {
+        for file in ["/etc/subuid", "/etc/subgid"] {
+            let text = durable::read_text(&work.paths.at(file))?.unwrap_or_default();
+            found.blockers.extend(subordinate_ids_blocker(file, &text));
+        }
+    }
     Ok(())
+}
+
+fn subordinate_ids_blocker(file: &str, text: &str) -> Option<String> {
+    text.lines().find_map(|line| {
+        let (first, count) = line.trim().strip_prefix("kubelet:")?.split_once(':')?;
+        let end = first.parse::<u64>().ok()?.saturating_add(count.parse().ok()?);
+        (end > u64::from(u32::MAX)).then(|| format!(
+            "the new kubelet refuses the IDs of the user kubelet in {file}: reduce their count until they end before {}",
+            u32::MAX
+        ))
+    })
 }
 
 fn cgroup_blocker(cgroup: Cgroup, permits_v1: bool, target: Version) -> Option<String> {
@@ -195,6 +214,13 @@ pub(super) async fn webhooks(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_kubelets_subordinate_ids_end_before_the_invalid_one() {
+        let blocks = |text| subordinate_ids_blocker("/etc/subuid", text).is_some();
+        assert!(blocks("ada:100000:65536\nkubelet:65536:4294901760\n"));
+        assert!(!blocks("kubelet:65536:4294836224\nada:65536:4294901760\n"));
+    }
 
     #[test]
     fn cgroup_v1_blocks_1_35_unless_the_kubelet_permits_it() {
