@@ -6,7 +6,9 @@ use quorate_base::escape;
 use quorate_plan::{
     Missing, NodeName, Observation, Seen, Spec,
     observation::{Checked, Trial, TrialKind, TrialResult},
+    primitives::families,
     protocol::check::{CheckCall, CheckReply, Pods},
+    spec::Cni,
 };
 
 use crate::{HostError, Hosts, side_by_side};
@@ -129,7 +131,8 @@ pub async fn run<H: Hosts>(
         }
     }
     match hosts.check(first, CheckCall::Start(images)).await {
-        Ok(CheckReply::Started(pods, started)) => {
+        Ok(CheckReply::Started(pods, mut started)) => {
+            require_ipv6(spec, &pods, &mut started);
             let has_namespace = started
                 .first()
                 .is_some_and(|made| made.result == TrialResult::Passed);
@@ -150,6 +153,22 @@ pub async fn run<H: Hosts>(
     Checked {
         nodes,
         trials: found,
+    }
+}
+
+/// Fails the start of a pod without an IPv6 address, if Quorate's pod network or another pod shows that it should have one. The IPv6 range of another
+/// pod network may be unused.
+fn require_ipv6(spec: &Spec, pods: &Pods, started: &mut [Trial]) {
+    let is_configured =
+        spec.network.cni == Cni::Flannel && families::ipv6(&spec.network.pods).is_some();
+    if !is_configured && pods.on.values().all(|pod| pod.ipv6.is_none()) {
+        return;
+    }
+    for trial in started {
+        let pod = trial.on.as_ref().and_then(|node| pods.on.get(node));
+        if pod.is_some_and(|pod| pod.ipv6.is_none()) {
+            trial.result = TrialResult::Failed("it got no IPv6 address".to_owned());
+        }
     }
 }
 

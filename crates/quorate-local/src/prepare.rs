@@ -79,11 +79,7 @@ pub(crate) fn lay_out(
         0o600,
     )?;
     tree.file("etc/ssh/sshd_config.d/50-quorate-local.conf", SSHD, 0o644)?;
-    tree.file(
-        &format!("{INSIDE}/prepare"),
-        &script(spec.address, subnet),
-        0o755,
-    )?;
+    tree.file(&format!("{INSIDE}/prepare"), &script(spec, subnet), 0o755)?;
     tree.file("etc/systemd/system/quorate-local.service", UNIT, 0o644)?;
     tree.dir("etc/systemd/system/sysinit.target.wants", 0o755)?;
     tree.link(
@@ -220,8 +216,11 @@ RemainAfterExit=yes
 ExecStart=/bin/sh /usr/local/lib/quorate-local/prepare
 ";
 
-fn script(address: Ipv4Addr, subnet: Subnet) -> String {
-    let gateway = subnet.gateway();
+fn script(spec: &HostSpec, subnet: Subnet) -> String {
+    let (address, gateway) = (spec.address, subnet.gateway());
+    let ipv6 = spec.ipv6().map_or_else(String::new, |address| {
+        format!("address replace {address}/64 dev host0 nodad\n")
+    });
     let settings = PRIVATE_SETTINGS.join(" ");
     let own = "/run/quorate-local/sys";
     let dirs = PRIVATE_SETTINGS
@@ -240,7 +239,7 @@ link set lo up
 address replace {address}/24 dev host0
 link set host0 up
 route replace default via {gateway}
-END
+{ipv6}END
 # Asking for the gateway tells it where we are: who waits for us there need not ask again.
 ping -c 1 -W 1 -q {gateway} >/dev/null 2>&1 &
 # Containers expect mounts to spread, as on any booted machine.
@@ -337,7 +336,10 @@ mod tests {
         fs::write(
             &file,
             script(
-                Ipv4Addr::new(172, 30, 7, 11),
+                &HostSpec::new(
+                    "cp-1".parse().expect("a name"),
+                    Ipv4Addr::new(172, 30, 7, 11),
+                ),
                 "172.30.7.0/24".parse().expect("a subnet"),
             ),
         )

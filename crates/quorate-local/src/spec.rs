@@ -1,7 +1,7 @@
 //! The requested state: [`ClusterSpec`] and [`HostSpec`]. Plain values, validated before anything is created.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -64,6 +64,9 @@ pub struct HostSpec {
     pub name: HostName,
     /// Its address in the cluster's subnet.
     pub address: Ipv4Addr,
+    /// Whether it also has an IPv6 address, which ends with that one. Only the other hosts reach it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ipv6: bool,
     /// CPU limit in thousandths of a CPU; `None` means no limit.
     pub cpu_millis: Option<u32>,
     /// Memory limit in bytes, for its processes and their page cache; `None` means no limit.
@@ -87,6 +90,7 @@ impl HostSpec {
         HostSpec {
             name,
             address,
+            has_ipv6: false,
             cpu_millis: None,
             memory_bytes: None,
             authorized_keys: Vec::new(),
@@ -94,6 +98,13 @@ impl HostSpec {
             data_dirs: Vec::new(),
             layers: Vec::new(),
         }
+    }
+
+    /// Its IPv6 address in a /64 of unique local addresses. Clusters share that network, because each has its own bridge.
+    pub fn ipv6(&self) -> Option<Ipv6Addr> {
+        const NETWORK: Ipv6Addr = Ipv6Addr::new(0xfd71, 0x756f, 0x7261, 0, 0, 0, 0, 0);
+        self.has_ipv6
+            .then(|| (NETWORK.to_bits() | u128::from(self.address.to_bits())).into())
     }
 
     /// Rejects values that are invalid in any cluster.
@@ -150,6 +161,7 @@ impl HostSpec {
         let HostSpec {
             name,
             address,
+            has_ipv6,
             cpu_millis,
             memory_bytes,
             authorized_keys,
@@ -160,6 +172,7 @@ impl HostSpec {
         [
             ("name", *name == other.name),
             ("address", *address == other.address),
+            ("IPv6 address", *has_ipv6 == other.has_ipv6),
             ("processor limit", *cpu_millis == other.cpu_millis),
             ("memory limit", *memory_bytes == other.memory_bytes),
             (

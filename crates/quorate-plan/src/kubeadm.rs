@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
-    net::IpAddr,
+    net::{IpAddr, Ipv6Addr},
 };
 
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ use crate::{
         timers::TimerFlags,
     },
     observation::{Arguments, Kubelet, MachineKind},
-    primitives::{address::EndpointName, image::Image, proxies},
+    primitives::{address::EndpointName, families, image::Image, proxies},
     spec::Packages,
 };
 
@@ -117,6 +117,29 @@ impl ClusterSettings {
         !self.without_kube_proxy && self.adopted.is_none()
     }
 
+    /// Whether pods have IPv6 addresses, so that nodes have to forward that family.
+    pub fn pods_have_ipv6(&self) -> bool {
+        let pods = match &self.adopted {
+            Some(adopted) => adopted
+                .text(&["networking", "podSubnet"])
+                .unwrap_or_default(),
+            None => self.pods.clone(),
+        };
+        families::ipv6(&pods).is_some()
+    }
+
+    /// The value of a kubelet's `--node-ip`, on a host that has this IPv6 address beside that of the node.
+    fn node_ip(&self, node: &Peer, ipv6: Option<Ipv6Addr>) -> String {
+        let is_wanted = match &self.adopted {
+            Some(adopted) => adopted.nodes_have_ipv6,
+            None => self.pods_have_ipv6(),
+        };
+        match ipv6.filter(|_| is_wanted) {
+            Some(ipv6) => format!("{},{ipv6}", node.address),
+            None => node.address.to_string(),
+        }
+    }
+
     /// The kube-vip that new control-plane nodes get.
     pub fn kube_vip(&self) -> Option<&KubeVip> {
         self.adopted
@@ -159,8 +182,9 @@ impl ClusterSettings {
 
     /// The `InitConfiguration` and `ClusterConfiguration` of one control-plane node, with the configurations of kubelet and kube-proxy.
     ///
-    /// The text only has settings that differ from kubeadm's defaults on purpose. The comments here have the reason for each.
-    pub fn init_configuration(&self, node: &Peer) -> String {
+    /// The text only has settings that differ from kubeadm's defaults on purpose. The comments here have the reason for each. Only the host
+    /// knows its `ipv6` address.
+    pub fn init_configuration(&self, node: &Peer, ipv6: Option<Ipv6Addr>) -> String {
         let mut out = String::new();
         let Peer { name, address } = node;
         // The address is set because kubeadm would otherwise use that of the default route. The name is quoted because YAML reads `1.10` as a number.
@@ -169,7 +193,8 @@ impl ClusterSettings {
             "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\n\
              localAPIEndpoint:\n  advertiseAddress: \"{address}\"\n  bindPort: 6443\n\
              nodeRegistration:\n  name: \"{name}\"\n  criSocket: unix:///run/containerd/containerd.sock\n  imagePullPolicy: IfNotPresent\n  \
-             kubeletExtraArgs:\n  - name: node-ip\n    value: \"{address}\"\n"
+             kubeletExtraArgs:\n  - name: node-ip\n    value: \"{}\"\n",
+            self.node_ip(node, ipv6)
         )
         .expect("a String takes everything");
         for (name, value) in self.kubelet_arguments() {
@@ -359,8 +384,14 @@ impl ClusterSettings {
 
     /// A worker's `JoinConfiguration`. `token` and `ca_hash` are inserted by the host that they were encrypted for, into a file that only root can
     /// read.
-    pub fn join_configuration(&self, node: &Peer, token: &str, ca_hash: &str) -> String {
-        let Peer { name, address } = node;
+    pub fn join_configuration(
+        &self,
+        node: &Peer,
+        ipv6: Option<Ipv6Addr>,
+        token: &str,
+        ca_hash: &str,
+    ) -> String {
+        let (name, address) = (&node.name, self.node_ip(node, ipv6));
         let mut text = format!(
             "apiVersion: kubeadm.k8s.io/v1beta4\nkind: JoinConfiguration\n\
              discovery:\n  bootstrapToken:\n    apiServerEndpoint: \"{}\"\n    token: \"{token}\"\n    caCertHashes:\n    - \"{ca_hash}\"\n\
@@ -409,7 +440,7 @@ fn argument(out: &mut String, name: &str, value: &str) {
 
 /// The tenth address of a service network, which kubeadm uses for cluster DNS.
 pub fn dns_address(services: &str) -> Option<IpAddr> {
-    services
+    families::ipv4(services)?
         .parse::<ipnet::Ipv4Net>()
         .ok()?
         .hosts()
@@ -477,7 +508,7 @@ mod tests {
             &[("cloud-provider", "external"), ("node-labels", labels)],
             &[],
         );
-        let text = settings.init_configuration(&second());
+        let text = settings.init_configuration(&second(), None);
         let documents: Vec<serde_json::Value> = serde_saphyr::from_multiple(&text).unwrap();
         let of = |kind: &str| documents.iter().find(|one| one["kind"] == kind).unwrap();
         assert_eq!(
@@ -492,7 +523,7 @@ mod tests {
         assert_eq!(scheduler["value"], "10.0.0.12");
         assert!(of("KubeletConfiguration").get("resolvConf").is_none());
         // Of a control-plane node's arguments, a worker only gets the cloud provider.
-        let text = settings.join_configuration(&second(), "t", "h");
+        let text = settings.join_configuration(&second(), None, "t", "h");
         assert!(
             text.ends_with("- name: cloud-provider\n    value: \"external\"\n"),
             "{text}"
@@ -522,9 +553,12 @@ mod tests {
                 name: name.parse().unwrap(),
                 address: "10.0.0.11".parse().unwrap(),
             };
-            let init = settings.init_configuration(&node);
+            let init = settings.init_configuration(&node, None);
             let (init, _) = init.split_once("---\n").unwrap();
-            for text in [init, &settings.join_configuration(&node, "token", "hash")] {
+            for text in [
+                init,
+                &settings.join_configuration(&node, None, "token", "hash"),
+            ] {
                 let read: serde_json::Value = serde_saphyr::from_str(text).unwrap();
                 assert_eq!(read["nodeRegistration"]["name"], name);
             }
@@ -558,7 +592,7 @@ mod tests {
     #[test]
     fn dns_is_the_tenth_address() {
         assert_eq!(
-            dns_address("10.96.0.0/12"),
+            dns_address("10.96.0.0/12,fd00:10:96::/112"),
             Some("10.96.0.10".parse().unwrap())
         );
         assert_eq!(dns_address("10.96.0.0/29"), None);

@@ -37,6 +37,7 @@ pub struct LocalMachines {
     shared_address: Option<IpAddr>,
     /// What the pod network needs of the port matrix.
     pod_network: &'static [Feature],
+    is_dual_stack: bool,
     kind: MachineKind,
     bundle: Option<Bind>,
     /// The local cluster. A run opens or creates it once, even if several hosts wait for it.
@@ -87,6 +88,8 @@ impl LocalMachines {
             endpoint_port: intent.spec.endpoint.port,
             shared_address: intent.spec.shared_address(),
             pod_network: features_of(&intent.spec.network.cni),
+            is_dual_stack: quorate_plan::primitives::families::ipv6(&intent.spec.network.pods)
+                .is_some(),
             kind,
             bundle: bundle.map(|dir| Bind::read_only(dir, inside)),
             made: OnceCell::new(),
@@ -258,6 +261,7 @@ impl LocalMachines {
         address: std::net::Ipv4Addr,
     ) -> HostSpec {
         let mut spec = HostSpec::new(host, address);
+        spec.has_ipv6 = self.is_dual_stack;
         match self.wanted.get(node).map(|(_, role)| role) {
             Some(Role::ControlPlane | Role::Worker) | None => {
                 spec.binds.extend(self.bundle.clone());

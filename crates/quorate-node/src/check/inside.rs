@@ -13,7 +13,7 @@ use quorate_base::timeouts::scaled;
 use quorate_plan::{
     NodeName,
     observation::{Trial, TrialKind, TrialResult},
-    protocol::check::Pods,
+    protocol::check::{Pod, Pods},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -179,23 +179,34 @@ async fn resolves(resolv_conf: &str) -> Result<(), String> {
     .await
 }
 
-/// Reaches the API's Service, and one of the new ones.
-async fn reaches_services(api: Option<SocketAddr>, new: &[IpAddr]) -> Result<(), String> {
+/// Reaches another pod in each family that both have.
+async fn reaches(pod: &Pod, has_ipv6: bool) -> Result<(), String> {
+    for address in [pod.address]
+        .into_iter()
+        .chain(pod.ipv6.filter(|_| has_ipv6))
+    {
+        until(REACHES_WITHIN, || exchange(address)).await?;
+    }
+    Ok(())
+}
+
+/// Reaches the API's Service, and one of the new ones in each family.
+async fn reaches_services(api: Option<SocketAddr>, new: [Vec<IpAddr>; 2]) -> Result<(), String> {
     until(REACHES_WITHIN, || async {
         open(api.ok_or("it has no address of the API's Service")?).await
     })
     .await?;
-    if new.is_empty() {
-        return Ok(());
-    }
-    let any = || async {
-        select_ok(new.iter().map(|address| Box::pin(exchange(*address))))
+    for family in new.iter().filter(|family| !family.is_empty()) {
+        let any = || async {
+            select_ok(family.iter().map(|address| Box::pin(exchange(*address))))
+                .await
+                .map(drop)
+        };
+        until(SERVICE_WITHIN, any)
             .await
-            .map(drop)
-    };
-    until(SERVICE_WITHIN, any)
-        .await
-        .map_err(|error| format!("a new Service: {error}"))
+            .map_err(|error| format!("a new Service: {error}"))?;
+    }
+    Ok(())
 }
 
 /// Tries the other pods, DNS and Services from this host's pod.
@@ -216,21 +227,23 @@ pub(super) async fn connect(
         .map(SocketAddr::from);
     let resolv_conf = beneath::open(&process.entry("root"), "/etc/resolv.conf".as_ref());
     let resolv_conf = resolv_conf.and_then(io::read_to_string).unwrap_or_default();
-    pods.on.remove(&node);
+    let has_ipv6 = pods.on.remove(&node).is_some_and(|own| own.ipv6.is_some());
     let (own, addresses) = (node.clone(), pods.on.clone());
     let mut trials = inside(&process, async move || {
         let on = Some(&node);
         let reached = join_all(pods.on.iter().map(async |(other, pod)| {
-            Trial::of(
-                TrialKind::Reach,
-                on,
-                until(REACHES_WITHIN, || exchange(pod.address)).await,
-            )
-            .with(other)
+            Trial::of(TrialKind::Reach, on, reaches(pod, has_ipv6).await).with(other)
         }));
-        let new = Vec::from_iter(pods.on.values().filter_map(|pod| pod.service));
+        let with_ipv6 = pods
+            .on
+            .values()
+            .filter(|pod| has_ipv6 && pod.ipv6.is_some());
+        let new = [
+            Vec::from_iter(pods.on.values().filter_map(|pod| pod.service)),
+            Vec::from_iter(with_ipv6.filter_map(|pod| pod.service_ipv6)),
+        ];
         let (mut trials, resolved, served) =
-            tokio::join!(reached, resolves(&resolv_conf), reaches_services(api, &new));
+            tokio::join!(reached, resolves(&resolv_conf), reaches_services(api, new));
         trials.extend([
             Trial::of(TrialKind::Resolve, on, resolved),
             Trial::of(TrialKind::Service, on, served),
@@ -243,7 +256,8 @@ pub(super) async fn connect(
         let other = trial.with.as_ref().and_then(|node| addresses.get(node));
         match (&mut trial.result, other) {
             (TrialResult::Failed(error), Some(pod))
-                if lacks_route(&text("/proc/net/route"), pod.address) =>
+                if error.starts_with(&pod.address.to_string())
+                    && lacks_route(&text("/proc/net/route"), pod.address) =>
             {
                 *error = format!("{error}, and {own} has no route there except its default route");
                 trial.has_local_cause = true;

@@ -96,17 +96,19 @@ pub(super) async fn start(
             let service = async {
                 match number < SERVICES_MAX {
                     true => service(client, namespace, &name).await,
-                    false => None,
+                    false => Vec::new(),
                 }
             };
-            let (address, service) =
+            let (addresses, service) =
                 tokio::join!(run(client, namespace, &name, node, image), service);
             (
                 node,
-                address.map(|address| Pod {
+                addresses.map(|addresses| Pod {
                     name,
-                    address,
-                    service,
+                    address: addresses[0],
+                    service: service.first().copied(),
+                    ipv6: addresses.get(1).copied(),
+                    service_ipv6: service.get(1).copied(),
                 }),
             )
         });
@@ -171,8 +173,9 @@ async fn make_namespace(client: &Client, name: &str) -> TrialResult {
     filled.await.into()
 }
 
-async fn service(client: &Client, namespace: &str, name: &str) -> Option<IpAddr> {
-    let spec = json!({ "selector": { LABEL: name }, "ports": [{ "port": PORT }] });
+/// Creates a Service for a pod, and returns its address in each family of the cluster.
+async fn service(client: &Client, namespace: &str, name: &str) -> Vec<IpAddr> {
+    let spec = json!({ "selector": { LABEL: name }, "ports": [{ "port": PORT }], "ipFamilyPolicy": "PreferDualStack" });
     let service = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": name }, "spec": spec });
     let created = create(
         client,
@@ -180,7 +183,14 @@ async fn service(client: &Client, namespace: &str, name: &str) -> Option<IpAddr>
         &service,
     )
     .await;
-    created.ok()?["spec"]["clusterIP"].as_str()?.parse().ok()
+    addresses(list(&created.unwrap_or_default()["spec"]["clusterIPs"]))
+}
+
+/// Parses addresses, and puts IPv4 first.
+fn addresses<'a>(texts: impl Iterator<Item = &'a Value>) -> Vec<IpAddr> {
+    let mut found = Vec::from_iter(texts.filter_map(|text| text.as_str()?.parse().ok()));
+    found.sort();
+    found
 }
 
 /// A pod that satisfies the `restricted` level. The scheduler places it, and it displaces no other pod.
@@ -214,14 +224,14 @@ fn manifest(namespace: &str, name: &str, node: &NodeName, image: &str) -> Value 
     })
 }
 
-/// Starts a pod, and returns its address.
+/// Starts a pod, and returns its addresses: at least one.
 async fn run(
     client: &Client,
     namespace: &str,
     name: &str,
     node: &NodeName,
     image: &str,
-) -> Result<IpAddr, TrialResult> {
+) -> Result<Vec<IpAddr>, TrialResult> {
     let pods = format!("/api/v1/namespaces/{namespace}/pods");
     create(client, &pods, &manifest(namespace, name, node, image)).await?;
     let began = tokio::time::Instant::now();
@@ -239,20 +249,19 @@ async fn run(
     waited.await.map_err(TrialResult::Failed)?
 }
 
-/// The pod's address, or why it will not run. The outer error says what it still waits for.
+/// The pod's addresses, or why it will not run. The outer error says what it still waits for.
 fn state(
     pod: &Value,
     warning: Option<&Value>,
     waited: Duration,
-) -> Result<Result<IpAddr, TrialResult>, String> {
+) -> Result<Result<Vec<IpAddr>, TrialResult>, String> {
     let (status, text) = (&pod["status"], |value: &Value| {
         capped(value.as_str().unwrap_or_default())
     });
     let condition = |name: &str| list(&status["conditions"]).find(|one| one["type"] == name);
-    if condition("Ready").is_some_and(|ready| ready["status"] == "True")
-        && let Some(Ok(address)) = status["podIP"].as_str().map(str::parse)
-    {
-        return Ok(Ok(address));
+    let own = addresses(list(&status["podIPs"]).map(|one| &one["ip"]));
+    if condition("Ready").is_some_and(|ready| ready["status"] == "True") && !own.is_empty() {
+        return Ok(Ok(own));
     }
     let waiting = &status["containerStatuses"][0]["state"]["waiting"];
     let unschedulable = condition("PodScheduled").filter(|one| one["status"] == "False");

@@ -13,8 +13,8 @@ use super::{Act, TOOL_WITHIN, Work};
 use crate::{
     error::ActionError,
     facts::system::TESTED_ADDRESS,
-    network::{interfaces, probes::responds},
-    system::{command::Command, durable},
+    network::probes::responds,
+    system::{command::Command, durable, interfaces},
 };
 
 /// After this time, the kernel removes the address of an action that was killed.

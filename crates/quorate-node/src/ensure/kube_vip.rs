@@ -17,8 +17,7 @@ use crate::{
     error::ActionError,
     facts::kube_vip::{self, OWN_INTERFACE},
     kubernetes::yaml,
-    network::interfaces,
-    system::{durable, paths::Paths},
+    system::{durable, interfaces, paths::Paths},
 };
 
 /// Longer than kube-vip's default lease.

@@ -167,8 +167,8 @@ fn every_setting_follows_its_own_facts() {
 /// Checks the configurations of kubelet and kube-proxy. Returns kubeadm's own documents, which depend on no property.
 fn check_kubeadm(host: Host, settings: &ClusterSettings) -> Vec<Value> {
     let node = testing::peer("cp-1");
-    let join = settings.join_configuration(&node, "token", "hash");
-    let text = format!("{join}---\n{}", settings.init_configuration(&node));
+    let join = settings.join_configuration(&node, None, "token", "hash");
+    let text = format!("{join}---\n{}", settings.init_configuration(&node, None));
     let mut documents: Vec<Value> = serde_saphyr::from_multiple(&text).unwrap();
 
     let mut proxy = json!({

@@ -4,6 +4,7 @@ use quorate_kube::{Applied, Client, Existing, FieldManager};
 use quorate_plan::{
     Permit,
     observation::{EndpointName, Owner},
+    primitives::families,
     state::{self, PodNetwork},
 };
 use serde_json::Value;
@@ -159,7 +160,12 @@ fn at_the_endpoint(manifest: &str, endpoint: &EndpointName) -> String {
 /// Replaces the variables in the bundle's manifest, and sets the mode. Bundles of earlier versions contain `true`.
 fn render(text: &str, pods: &str, image: &str, nftables: bool) -> String {
     let mode = |value: bool| format!("\"EnableNFTables\": {value}");
-    text.replace("${POD_NETWORK}", pods)
+    let ipv4 = families::ipv4(pods).unwrap_or_default();
+    let networks = match families::ipv6(pods) {
+        Some(ipv6) => format!("{ipv4}\", \"EnableIPv6\": true, \"IPv6Network\": \"{ipv6}"),
+        None => ipv4.to_owned(),
+    };
+    text.replace("${POD_NETWORK}", &networks)
         .replace("${IMAGE}", image)
         .replace(&mode(!nftables), &mode(nftables))
 }
@@ -211,6 +217,23 @@ mod tests {
         let text = "Network: ${POD_NETWORK}\nimage: ${IMAGE}\nimage: ${IMAGE}\n";
         let rendered = render(text, "10.1.0.0/16", "x:1", false);
         assert_eq!(rendered, "Network: 10.1.0.0/16\nimage: x:1\nimage: x:1\n");
+    }
+
+    #[test]
+    fn flannel_gets_both_families() {
+        let rendered = render(EMBEDDED, "10.1.0.0/16,fd00:1::/56", "x:1", false);
+        let objects: Vec<Value> = serde_saphyr::from_multiple(&rendered).unwrap();
+        let map = objects.iter().find(|one| one["kind"] == "ConfigMap");
+        let text = map.unwrap()["data"]["net-conf.json"].as_str().unwrap();
+        let config: Value = serde_json::from_str(text).unwrap();
+        assert_eq!(
+            json!([
+                config["Network"],
+                config["EnableIPv6"],
+                config["IPv6Network"]
+            ]),
+            json!(["10.1.0.0/16", true, "fd00:1::/56"])
+        );
     }
 
     #[test]

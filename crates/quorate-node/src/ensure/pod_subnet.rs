@@ -3,9 +3,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use ipnet::IpNet;
+
 use super::{TOOL_WITHIN, Work, own_node};
 use crate::{
     error::ActionError,
+    facts::list,
     runtime::containers,
     system::{command::Command, durable, shown},
 };
@@ -22,13 +25,14 @@ pub(super) async fn follow(work: &Work<'_>) -> Result<(), ActionError> {
     }
     let assigned = work.wait_for("the node's pod subnet", ASSIGNED_WITHIN, || async {
         let node = own_node(work).await?;
-        node["spec"]["podCIDR"]
-            .as_str()
-            .and_then(gateway)
+        let subnets = list(&node["spec"]["podCIDRs"]);
+        let gateways = Vec::from_iter(subnets.filter_map(|subnet| gateway(subnet.as_str()?)));
+        (!gateways.is_empty())
+            .then_some(gateways)
             .ok_or_else(|| "none is assigned".to_owned())
     });
-    let gateway = match assigned.await {
-        Ok(gateway) => gateway,
+    let gateways = match assigned.await {
+        Ok(gateways) => gateways,
         // A worker that cannot reach the API must not hold up the restore.
         Err(error) => {
             work.progress.say(format!(
@@ -41,12 +45,12 @@ pub(super) async fn follow(work: &Work<'_>) -> Result<(), ActionError> {
         work.tools
             .run(Command::new("ip", TOOL_WITHIN).args(arguments))
     };
-    let addresses = ip(&["-4", "-oneline", "address", "show", "cni0"])
+    let addresses = ip(&["-oneline", "address", "show", "cni0", "scope", "global"])
         .await?
         .text()?;
-    if addresses.trim().is_empty() || addresses.split_whitespace().any(|word| word == gateway) {
+    let Some(gateway) = outdated(&addresses, &gateways) else {
         return Ok(());
-    }
+    };
     work.progress.say(format!(
         "restarting its pods in the new subnet of {gateway}"
     ));
@@ -88,12 +92,38 @@ pub(super) async fn renew_routes(work: &Work<'_>) {
     }
 }
 
-/// The bridge's address in a subnet, as `ip` prints it.
-fn gateway(subnet: &str) -> Option<String> {
-    let subnet: ipnet::Ipv4Net = subnet.parse().ok()?;
-    Some(format!(
-        "{}/{}",
-        subnet.hosts().next()?,
-        subnet.prefix_len()
-    ))
+/// The bridge's address in a subnet.
+fn gateway(subnet: &str) -> Option<IpNet> {
+    let subnet: IpNet = subnet.parse().ok()?;
+    let first = subnet.hosts().find(|host| *host != subnet.network())?;
+    IpNet::new(first, subnet.prefix_len()).ok()
+}
+
+/// A gateway in whose family the bridge has another address, by the output of `ip`. A family that Flannel does not use has none.
+fn outdated(addresses: &str, gateways: &[IpNet]) -> Option<IpNet> {
+    let own = addresses.split_whitespace().flat_map(str::parse::<IpNet>);
+    let own = Vec::from_iter(own);
+    gateways.iter().copied().find(|gateway| {
+        let is_of_family = |own: &IpNet| own.addr().is_ipv6() == gateway.addr().is_ipv6();
+        own.iter().any(is_of_family) && !own.contains(gateway)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_subnet_of_either_family_counts() {
+        let gateways = ["10.244.1.0/24", "fd00:0:0:1::/64"].map(|one| gateway(one).unwrap());
+        let found = |addresses| outdated(addresses, &gateways).map(|one| one.to_string());
+        assert_eq!(found(""), None);
+        assert_eq!(found("inet 10.244.1.1/24 brd 10.244.1.255"), None);
+        assert_eq!(found("inet 10.244.1.1/24\ninet6 fd00:0:0:1::1/64"), None);
+        assert_eq!(found("inet 10.244.2.1/24").unwrap(), "10.244.1.1/24");
+        assert_eq!(
+            found("inet 10.244.1.1/24\ninet6 fd00:0:0:2::1/64").unwrap(),
+            "fd00:0:0:1::1/64"
+        );
+    }
 }

@@ -16,7 +16,7 @@ use crate::{
     system::{
         command::Command,
         durable::{self, FileError},
-        hosts_file,
+        hosts_file, ipv6,
         paths::Paths,
     },
 };
@@ -29,6 +29,13 @@ impl Act for state::Prepared {
         // Write the marker first: from now on, no operator of another cluster changes this host.
         place_mark(work.paths, mark)?;
         modules(work, sysctls).await?;
+        if sysctls.contains_key(Self::IPV6_FORWARDING) {
+            let names = ipv6::keep_advertisements(work.paths)?.into_iter();
+            settings(
+                work.paths,
+                &names.map(|name| (name, "2".to_owned())).collect(),
+            )?;
+        }
         settings(work.paths, sysctls)?;
         set_names(work.paths, work.node, names)
     }

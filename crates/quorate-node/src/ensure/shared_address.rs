@@ -14,17 +14,15 @@ use tokio::{net::TcpStream, time::timeout};
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
     error::ActionError,
-    network::{
-        interfaces::interface_of,
-        shared_address::{
-            BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG,
-            earlier_originals, files, watchdog,
-        },
+    network::shared_address::{
+        BALANCER_UNIT, CHECK, CONFIG, NOTE, Note, RULES, RULES_UNIT, UNIT, WATCHDOG,
+        earlier_originals, files, watchdog,
     },
     runtime::own_files,
     system::{
         command::{Command, installed},
         durable::{self, FileError},
+        interfaces::interface_of,
         paths::{BALANCER_CA, Paths},
     },
 };

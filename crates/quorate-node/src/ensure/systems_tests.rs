@@ -17,7 +17,7 @@ fn units_use_nothing_below_var_lib_directly_with_selinux() {
     let hash = format!("{:x}", Sha256::digest("program"));
     let stored = format!("/var/lib/quorate/bin/quorate-{hash}");
     machine.write(&stored, "program");
-    let rules = || packets::unit(&machine.paths, "Rules", "rules.nft", "table");
+    let rules = || packets::unit(&machine.paths, "Rules", "rules.nft", "ip table");
     assert_eq!(binary::install(&machine.paths, &hash).unwrap(), stored);
     assert!(rules().contains("ExecStart=/usr/bin/env nft -f /var/lib/quorate/rules.nft\n"));
 

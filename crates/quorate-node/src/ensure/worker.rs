@@ -101,7 +101,8 @@ async fn join(
 ) -> Result<(), ActionError> {
     crate::kubernetes::kubeadm::link_certificates(work.paths, settings)?;
     let patches = kubelet_patches(work.paths, settings, fields)?;
-    let mut text = settings.join_configuration(node, &token.token, &token.ca_hash);
+    let ipv6 = crate::system::ipv6::beside_ipv4(work.paths)?.remove(&node.address);
+    let mut text = settings.join_configuration(node, ipv6, &token.token, &token.ca_hash);
     text += &format!("patches:\n  directory: \"{}\"\n", patches.path().display());
     let text = Zeroizing::new(crate::kubernetes::kubeadm::for_version(
         text,
@@ -202,6 +203,7 @@ mod tests {
         };
         let text = crate::kubernetes::kubeadm::tests::settings().join_configuration(
             &node,
+            None,
             &token.token,
             &token.ca_hash,
         );

@@ -14,7 +14,7 @@ use quorate_etcd::{Hello, answers};
 use quorate_plan::{Seen, observation::LARGE_PACKETS_LOST};
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{network::interfaces, system::paths::Paths};
+use crate::system::{interfaces, paths::Paths};
 
 /// Time limit for a connection. A refusal arrives immediately, and TCP repeats a lost packet after one second.
 const PATIENCE: Duration = Duration::from_millis(1300);

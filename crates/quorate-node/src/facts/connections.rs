@@ -12,14 +12,12 @@ use std::{
 use quorate_plan::{Missing, Seen, observation::ConnectedClient};
 
 use super::{flows, no_answer};
-use crate::{
-    network::interfaces,
-    system::{
-        durable::{self, FileError},
-        paths::Paths,
-        process::Process,
-        shown,
-    },
+use crate::system::{
+    durable::{self, FileError},
+    interfaces,
+    paths::Paths,
+    process::Process,
+    shown,
 };
 
 /// The processes whose connections are always reported.
@@ -123,6 +121,16 @@ fn sockets(
             });
         }
     }
+    // The watched addresses are of IPv4, but a name in a kubeconfig may resolve to the IPv6 address of this host's API server.
+    let by_ipv6 = established.values().filter(|socket| {
+        let is_remote = socket.remote.ip() != socket.local.ip();
+        !watched.is_empty() && socket.local.is_ipv6() && socket.local.port() == 6443 && is_remote
+    });
+    connected_clients.extend(by_ipv6.map(|socket| ConnectedClient {
+        to: socket.local,
+        from: socket.remote.ip(),
+        process: None,
+    }));
     Ok((connections, connected_clients))
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Flow {
 /// Established TCP connections over IPv4.
 pub(super) fn established(paths: &Paths) -> io::Result<Vec<Flow>> {
     if paths.is_host() {
-        let dumped = netlink::dump_netfilter(GET_CONNECTIONS, flow);
+        let dumped = netlink::dump_netfilter(GET_CONNECTIONS, netlink::IPV4, flow);
         return or_of_table(dumped.map_err(io::Error::from), paths);
     }
     of_table(paths)

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use super::{
-    machine::{parse_sysctls, sysctl},
+    machine::{SYSCTL_FILE, parse_sysctls, sysctl},
     system::{BRIDGE_MODULE, boots_with_bridge_module, has_bridge_module},
 };
 use crate::system::{
@@ -43,6 +43,15 @@ pub(super) fn lost_at_boot(paths: &Paths) -> Result<Vec<String>, FileError> {
             lost.push(format!("no file sets {} at boot", FORWARDING[0]))
         }
         None => {}
+    }
+    // Quorate sets it in dual-stack clusters. Hardening guides turn it off.
+    let own = durable::read_text(&paths.at(SYSCTL_FILE))?.unwrap_or_default();
+    let name = quorate_plan::state::Prepared::IPV6_FORWARDING;
+    if parse_sysctls(&own).contains_key(name)
+        && let Some((_, file)) = at_boot(paths, &[name]).filter(|(value, _)| value == "0")
+    {
+        let why = format!("{} turns {name} off at boot", file.display());
+        lost.push(shown::line(&why));
     }
     // A container uses the modules of its machine.
     let loads_modules = !paths.at("/run/systemd/container").exists();

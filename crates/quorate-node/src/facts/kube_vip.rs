@@ -13,8 +13,7 @@ use zeroize::Zeroizing;
 use super::objects::list;
 use crate::{
     kubernetes::clients,
-    network::interfaces,
-    system::{beneath, durable, paths::Paths, process::Process, shown},
+    system::{beneath, durable, interfaces, paths::Paths, process::Process, shown},
 };
 
 /// A placeholder for the interface with a node's own address, whose name differs between hosts.

@@ -13,14 +13,12 @@ use quorate_plan::{
     observation::{Cgroup, Machine},
 };
 
-use crate::{
-    network::interfaces,
-    system::{
-        confinement::{self, Confinement},
-        durable::{self, FileError},
-        paths::Paths,
-        process::Process,
-    },
+use crate::system::{
+    confinement::{self, Confinement},
+    durable::{self, FileError},
+    interfaces, ipv6,
+    paths::Paths,
+    process::Process,
 };
 
 /// Kernel settings that are always reported, in addition to those that Quorate set.
@@ -78,6 +76,7 @@ pub(crate) fn look(paths: &Paths, binary: &str) -> Result<Machine, FileError> {
         system: Some(Box::new(super::system::look(paths)?)),
         clock_ms: clock_ms(),
         addresses: interfaces::addresses(),
+        ipv6_beside: ipv6::beside_ipv4(paths)?,
         binary: binary.to_owned(),
     })
 }
@@ -140,9 +139,13 @@ pub(crate) fn sysctl(paths: &Paths, name: &str) -> Result<Option<String>, FileEr
     Ok(value.map(|value| value.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
-/// The path to read and write a kernel setting.
+/// The path to read and write a kernel setting. The name of an interface may have dots, so its settings are written with slashes.
 pub(crate) fn sysctl_path(paths: &Paths, name: &str) -> std::path::PathBuf {
-    paths.at("/proc/sys").join(name.replace('.', "/"))
+    let path = match name.starts_with("net/") {
+        true => name.to_owned(),
+        false => name.replace('.', "/"),
+    };
+    paths.at("/proc/sys").join(path)
 }
 
 /// The settings in the text of a sysctl.d file.

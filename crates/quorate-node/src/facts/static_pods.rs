@@ -22,9 +22,9 @@ use tokio::{net::TcpStream, time::timeout};
 use super::{component_http, patience};
 use crate::{
     kubernetes::clients,
-    network::interfaces,
     system::{
         command::{Command, Tools},
+        interfaces,
         paths::Paths,
         shown,
     },

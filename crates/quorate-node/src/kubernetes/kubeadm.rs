@@ -139,7 +139,11 @@ impl<'a> Kubeadm<'a> {
         };
         let mut own = settings.clone();
         own.kind = own_kind(paths, own.kind)?;
-        let text = for_version(configuration(&own, node, &extra), &settings.kubernetes);
+        let ipv6 = crate::system::ipv6::beside_ipv4(paths)?.remove(&node.address);
+        let text = for_version(
+            configuration(&own, node, ipv6, &extra),
+            &settings.kubernetes,
+        );
         Ok(Self {
             paths,
             tools,
@@ -315,8 +319,13 @@ pub(crate) fn link_certificates(
     ))
 }
 
-fn configuration(settings: &ClusterSettings, node: &Peer, extra: &Extra<'_>) -> String {
-    let mut text = settings.init_configuration(node);
+fn configuration(
+    settings: &ClusterSettings,
+    node: &Peer,
+    ipv6: Option<std::net::Ipv6Addr>,
+    extra: &Extra<'_>,
+) -> String {
+    let mut text = settings.init_configuration(node, ipv6);
     if let Some(folder) = extra.certificates {
         text = text
             .split_inclusive('\n')
@@ -416,7 +425,7 @@ pub(crate) mod tests {
             token: Some("abcdef.0123456789abcdef"),
             restarts_soon: true,
         };
-        let text = configuration(&settings(), &node, &extra);
+        let text = configuration(&settings(), &node, None, &extra);
         let documents: Vec<serde_json::Value> = serde_saphyr::from_multiple(&text).unwrap();
         let of = |kind: &str| documents.iter().find(|doc| doc["kind"] == kind).unwrap();
         assert_eq!(of("ClusterConfiguration")["certificatesDir"], "/x");
@@ -430,8 +439,8 @@ pub(crate) mod tests {
             kubernetes: "1.34.4".into(),
             ..settings()
         };
-        assert!(!configuration(&older, &node, &extra).contains("crashLoopBackOff"));
-        let plain = configuration(&settings(), &node, &Extra::default());
+        assert!(!configuration(&older, &node, None, &extra).contains("crashLoopBackOff"));
+        let plain = configuration(&settings(), &node, None, &Extra::default());
         assert!(!plain.contains("certificatesDir") && !plain.contains("bootstrapTokens"));
         assert!(plain.contains("mode: iptables\n"));
     }

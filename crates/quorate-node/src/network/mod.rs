@@ -1,7 +1,6 @@
-//! Interfaces, packet rules, ports and the load balancer of this host.
+//! Packet rules, ports and the load balancer of this host.
 
 pub(crate) mod balancer;
-pub(crate) mod interfaces;
 pub(crate) mod netlink;
 #[cfg(test)]
 mod newer_nft_tests;

@@ -15,8 +15,9 @@ const REQUEST_AND_DUMP: u16 = 0x301;
 /// The flag of a dump during which the objects changed. It may lack some.
 const INTERRUPTED: u16 = 0x10;
 
-/// The `nfgenmsg` for IPv4, with which messages of netfilter begin.
-const NETFILTER_IPV4: [u8; 4] = [2, 0, 0, 0];
+/// The families of netfilter's objects: `NFPROTO_IPV4`, and `NFPROTO_INET` for both versions of IP.
+pub(crate) const IPV4: u8 = 2;
+pub(crate) const INET: u8 = 1;
 
 /// Sends a request of this kind, and returns what `read` finds in each message of the response, after its header.
 ///
@@ -46,14 +47,17 @@ pub(crate) fn dump<T>(
     }
 }
 
-/// Like [`dump`], for netfilter's objects of IPv4. `read` gets the attributes of each.
+/// Like [`dump`], for netfilter's objects of one family. `read` gets the attributes of each.
 pub(crate) fn dump_netfilter<T>(
     kind: u16,
+    family: u8,
     read: impl Fn(&[u8]) -> Option<T>,
 ) -> nix::Result<Vec<T>> {
-    let attributes = |body: &[u8]| read(body.get(NETFILTER_IPV4.len()..)?);
+    // Messages of netfilter begin with this `nfgenmsg`.
+    let header = [family, 0, 0, 0];
+    let attributes = |body: &[u8]| read(body.get(header.len()..)?);
     let protocol = SockProtocol::NetlinkNetFilter;
-    dump(protocol, kind, &NETFILTER_IPV4, attributes)
+    dump(protocol, kind, &header, attributes)
 }
 
 fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {

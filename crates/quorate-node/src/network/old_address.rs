@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use quorate_plan::{
     Missing, Seen,
     observation::{OldAddress, OldAddressRule},
+    primitives::families::is_ipv6,
 };
 use serde_json::Value;
 
@@ -42,7 +43,7 @@ pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Seen<Option<OldAddress
         Ok(None) => return Seen::now(None),
         Err(error) => return unknown(&error),
     };
-    match loaded(tools).await {
+    match loaded(tools, family(&rule)).await {
         Ok(Some(kernel)) => Seen::now(Some(OldAddress {
             loaded: kernel.refuses == rule.refuse,
             rule,
@@ -59,6 +60,14 @@ pub(crate) async fn look(paths: &Paths, tools: &Tools) -> Seen<Option<OldAddress
     }
 }
 
+/// The family of the table. In a dual-stack cluster, clients can also reach the node at its IPv6 addresses.
+fn family(rule: &OldAddressRule) -> &'static str {
+    match rule.inside.iter().any(|one| is_ipv6(one)) {
+        true => "inet",
+        false => "ip",
+    }
+}
+
 /// The state of the table in the kernel.
 #[derive(Debug, PartialEq, Eq)]
 struct Kernel {
@@ -69,16 +78,16 @@ struct Kernel {
 }
 
 /// Reads the table. `None`: the kernel does not have it.
-async fn loaded(tools: &Tools) -> Result<Option<Kernel>, ActionError> {
+async fn loaded(tools: &Tools, family: &str) -> Result<Option<Kernel>, ActionError> {
     if !packets::has_table(TABLE)? {
         return Ok(None);
     }
-    let list = Command::new("nft", TOOL_WITHIN).args(["-j", "list", "table", "ip", TABLE]);
+    let list = Command::new("nft", TOOL_WITHIN).args(["-j", "list", "table", family, TABLE]);
     let text = tools.run(list).await?.text()?;
     kernel(&text).map(Some).ok_or_else(|| {
         ActionError::new(
             format!("nft's table {TABLE} differs from the one that Quorate loaded"),
-            format!("look at `nft list table ip {TABLE}`"),
+            format!("look at `nft list table {family} {TABLE}`"),
         )
     })
 }
@@ -109,7 +118,10 @@ fn kernel(json: &str) -> Option<Kernel> {
             let parts = one["rule"]["expr"].as_array();
             parts.is_some_and(|parts| parts.iter().any(|part| part.get("reject").is_some()))
         }),
-        connected_clients: set("callers")?.iter().map(address).collect::<Option<_>>()?,
+        connected_clients: (set("callers")?.iter())
+            .chain(&set("callers6").unwrap_or_default())
+            .map(address)
+            .collect::<Option<_>>()?,
         over: Duration::from_secs(LOOKS_S.saturating_sub(left)),
     })
 }
@@ -131,12 +143,12 @@ pub(crate) async fn set(
     }
     let text = rules(rule).ok_or_else(|| {
         ActionError::new(
-            "an address or a network of the cluster is not IPv4",
-            "look at podSubnet in kubeadm-config; IPv6 is not supported",
+            "an address or a network of the cluster is not valid",
+            "look at podSubnet in kubeadm-config",
         )
     })?;
     durable::write_if_different(&paths.state(RULES), text.as_bytes(), 0o600)?;
-    write_unit(paths)?;
+    write_unit_for(paths, family(rule))?;
     for args in [
         ["daemon-reload"].as_slice(),
         &["enable", UNIT],
@@ -171,35 +183,48 @@ pub(crate) async fn lift(paths: &Paths, tools: &Tools) -> Result<(), ActionError
 /// mode whose image contains that version.
 const KEY: &str = "typeof ip saddr";
 
-/// The input for `nft`, which replaces the table in one step, without recorded addresses. `None`: an address is not IPv4.
+/// The input for `nft`, which replaces the table in one step, without recorded addresses. `None`: an address is not valid.
 pub(crate) fn rules(rule: &OldAddressRule) -> Option<String> {
-    for one in &rule.inside {
-        let (address, prefix) = one.split_once('/').unwrap_or((one, "32"));
-        address.parse::<std::net::Ipv4Addr>().ok()?;
-        prefix.parse::<u8>().ok().filter(|bits| *bits <= 32)?;
+    let is_valid =
+        |one: &String| one.parse::<IpAddr>().is_ok() || one.parse::<ipnet::IpNet>().is_ok();
+    if !rule.inside.iter().all(is_valid) {
+        return None;
     }
-    let inside: Vec<&str> = rule.inside.iter().map(String::as_str).collect();
+    let (inside_ipv6, inside): (Vec<&str>, Vec<&str>) =
+        (rule.inside.iter().map(String::as_str)).partition(|one| is_ipv6(one));
     let refuse = if rule.refuse {
         "\t\tmeta l4proto tcp reject with tcp reset\n"
     } else {
         ""
     };
+    let (family, remember_s) = (family(rule), rule.remember_s);
+    // The cluster itself only uses IPv4 for the API, so no host is exempt.
+    let (ipv6_jump, ipv6_chain) = match inside_ipv6.join(", ").as_str() {
+        "" => Default::default(),
+        pods => (
+            format!("\t\ttcp dport 6443 ip6 saddr != {{ {pods} }} jump others6\n"),
+            format!(
+                "\tset callers6 {{\n\t\ttypeof ip6 saddr\n\t\tsize {CLIENTS_MAX}\n\t\tflags dynamic,timeout\n\t\ttimeout {remember_s}s\n\t}}\n\
+                 \tchain others6 {{\n\t\tupdate @callers6 {{ ip6 saddr }}\n{refuse}\t}}\n"
+            ),
+        ),
+    };
     Some(format!(
         "# Written by Quorate; changes are overwritten. Others than the cluster who come by {address}, its address before it had an endpoint.\n\
-         table ip {TABLE}\n\
-         delete table ip {TABLE}\n\
-         table ip {TABLE} {{\n\
+         table {family} {TABLE}\n\
+         delete table {family} {TABLE}\n\
+         table {family} {TABLE} {{\n\
          \tset inside {{\n\t\t{KEY}\n\t\tflags interval\n\t\tauto-merge\n\t\telements = {{ {} }}\n\t}}\n\
          \tset callers {{\n\t\t{KEY}\n\t\tsize {CLIENTS_MAX}\n\t\tflags dynamic,timeout\n\t\ttimeout {}s\n\t}}\n\
          \tset looks {{\n\t\t{KEY}\n\t\tflags timeout\n\t\telements = {{ 0.0.0.0 timeout {LOOKS_S}s }}\n\t}}\n\
          \tchain input {{\n\
          \t\ttype filter hook input priority filter; policy accept;\n\
          \t\tiif \"lo\" accept\n\
-         \t\ttcp dport 6443 ct original ip daddr {address} ct original proto-dst 6443 ip saddr != @inside jump others\n\
+         \t\ttcp dport 6443 ct original ip daddr {address} ct original proto-dst 6443 ip saddr != @inside jump others\n{ipv6_jump}\
          \t}}\n\
          \tchain others {{\n\
          \t\tupdate @callers {{ ip saddr }}\n{refuse}\
-         \t}}\n\
+         \t}}\n{ipv6_chain}\
          }}\n",
         inside.join(", "),
         rule.remember_s,
@@ -209,8 +234,13 @@ pub(crate) fn rules(rule: &OldAddressRule) -> Option<String> {
 
 /// Writes the unit that loads the rules at boot.
 pub(crate) fn write_unit(paths: &Paths) -> Result<(), FileError> {
+    let rule = durable::read_json(&paths.state(NOTE))?;
+    write_unit_for(paths, rule.as_ref().map_or("ip", family))
+}
+
+fn write_unit_for(paths: &Paths, family: &str) -> Result<(), FileError> {
     let description = "Who comes by the old address of this cluster's API";
-    let text = packets::unit(paths, description, RULES, TABLE);
+    let text = packets::unit(paths, description, RULES, &format!("{family} {TABLE}"));
     own_files::write(paths, own_files::unit(UNIT), &text, 0o644).map(drop)
 }
 
@@ -266,8 +296,27 @@ mod tests {
     }
 
     #[test]
+    fn a_dual_stack_cluster_records_clients_of_both_families() {
+        let mut rule = rule(true);
+        rule.inside.insert("fd00:10:244::/56".to_owned());
+        let script = format!(
+            "nft \"$0\" && nft add element inet {TABLE} callers '{{ 10.9.9.9 }}' && \
+             nft add element inet {TABLE} callers6 '{{ fd00::9 }}' && nft -j list table inet {TABLE}"
+        );
+        let out = std::process::Command::new("unshare")
+            .args(["--net", "--map-root-user", "sh", "-c", &script])
+            .arg(rules(&rule).unwrap())
+            .output()
+            .unwrap();
+        assert!(out.status.success(), "{out:?}");
+        let kernel = kernel(&String::from_utf8(out.stdout).unwrap()).unwrap();
+        let expected = ["10.9.9.9", "fd00::9"].map(|one| one.parse().unwrap());
+        assert_eq!(kernel.connected_clients, expected.into());
+    }
+
+    #[test]
     fn what_is_no_address_gets_into_no_rule() {
-        for wrong in ["fd00::/64", "10.0.0.1 }", "10.0.0.0/33", "", "a\nb"] {
+        for wrong in ["fd00::/64 }", "10.0.0.1 }", "10.0.0.0/33", "", "a\nb"] {
             let rule = OldAddressRule {
                 inside: [wrong.to_owned()].into(),
                 ..rule(true)

@@ -65,7 +65,7 @@ async fn clear_chains_of_images(paths: &Paths, tools: &Tools) -> Result<(), Acti
     Ok(())
 }
 
-/// Whether the kernel has a table of the family `ip` with that name. Every observation asks, and `nft` is slow to start.
+/// Whether the kernel has a table of the family `ip` or `inet` with that name. Every observation asks, and `nft` is slow to start.
 ///
 /// # Errors
 /// If the kernel does not list its tables.
@@ -79,7 +79,9 @@ pub(crate) fn has_table(name: &str) -> Result<bool, FileError> {
         let found = netlink::attribute(table, NAME)?.strip_suffix(b"\0")?;
         (found == name.as_bytes()).then_some(())
     };
-    let mut listings = (0..ATTEMPTS).map(|_| netlink::dump_netfilter(GET_TABLES, is_it));
+    let list = |family| netlink::dump_netfilter(GET_TABLES, family, is_it);
+    let mut listings =
+        (0..ATTEMPTS).map(|_| Ok([list(netlink::IPV4)?, list(netlink::INET)?].concat()));
     let listing = listings.find(|listing| *listing != Err(Errno::EAGAIN));
     let found = listing
         .unwrap_or(Err(Errno::EAGAIN))
@@ -207,7 +209,7 @@ fn taken_out_of_nft(json: &str) -> String {
     rules + &flushed + &deleted
 }
 
-/// The systemd unit that loads a table at boot, from the file `rules` in Quorate's state.
+/// The systemd unit that loads a table at boot, from the file `rules` in Quorate's state. `table` is its family and name.
 pub(crate) fn unit(paths: &Paths, description: &str, rules: &str, table: &str) -> String {
     let load = match (paths.has_selinux(), loader(paths, rules)) {
         (true, script) => format!("/bin/sh -c '{script}'"),
@@ -227,7 +229,7 @@ pub(crate) fn unit(paths: &Paths, description: &str, rules: &str, table: &str) -
          RemainAfterExit=yes\n\
          ExecStart={load}\n\
          ExecReload={load}\n\
-         ExecStop=-/usr/bin/env nft delete table ip {table}\n\n\
+         ExecStop=-/usr/bin/env nft delete table {table}\n\n\
          [Install]\n\
          WantedBy=multi-user.target\n"
     )
@@ -262,6 +264,7 @@ mod tests {
             assert!(!has_after("add table ip6 ours; add table ip ours-too"));
             assert!(has_after("add table ip ours"));
             assert!(!has_after("delete table ip ours"));
+            assert!(has_after("add table inet ours"));
         };
         std::thread::spawn(in_a_namespace).join().unwrap();
     }

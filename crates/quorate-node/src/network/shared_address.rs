@@ -20,11 +20,12 @@ use quorate_plan::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    network::{interfaces, packets},
+    network::packets,
     runtime::{edited, own_files},
     system::{
         command::installed,
         durable::{self, FileError},
+        interfaces,
         paths::Paths,
     },
 };
@@ -279,7 +280,7 @@ fn rules(note: &Note) -> String {
 fn rules_unit(paths: &Paths) -> String {
     let description =
         "What comes for the shared address of this cluster's API goes to the balancer here";
-    packets::unit(paths, description, RULES, TABLE)
+    packets::unit(paths, description, RULES, &format!("ip {TABLE}"))
 }
 
 /// The unit that loads the rules again. It is not among [`files`], because the hosts of earlier releases are intact without it. keepalived's own

@@ -523,6 +523,7 @@ mod tests {
             lacks_ctr: false,
             system: None,
             lacks_etcdutl: false,
+            ipv6_beside: Default::default(),
             lacks_package_manager: false,
             fixed_conntrack_limit: false,
             shared_disk: false,

@@ -1,4 +1,4 @@
-//! Files, processes, mounts and names of this host, without knowledge of Kubernetes' objects.
+//! Files, processes, mounts, interfaces and names of this host, without knowledge of Kubernetes' objects.
 
 pub(crate) mod archive_dir;
 pub(crate) mod beneath;
@@ -6,6 +6,8 @@ pub(crate) mod command;
 pub(crate) mod confinement;
 pub(crate) mod durable;
 pub(crate) mod hosts_file;
+pub(crate) mod interfaces;
+pub(crate) mod ipv6;
 pub(crate) mod links;
 pub(crate) mod logs;
 pub(crate) mod mounts;

@@ -275,7 +275,7 @@ problems! {
         manual "read `journalctl -u containerd -u kubelet` on NODE",
         [&[WorkloadUnready, ProblemKind::CheckFails]];
     PodNetworkFails = "pod-network-fails", may_pass, "`check`: the pods of a node do not reach those of others, or are not reached",
-        manual "compare `ip route`, `ip link` and `nft list ruleset` on NODE with those of another node",
+        manual "compare `ip route show table all`, `ip link` and `nft list ruleset` on NODE with those of another node",
         [&[WorkloadUnready, DnsFails, ProblemKind::ApiUnavailable, ProblemKind::CheckFails]];
     WorkloadUnready = "workload-unready", may_pass, "pods in `kube-system` or `kube-flannel` are not ready",
         manual "look at its pods with `kubectl get pods -A -o wide`",

@@ -123,20 +123,31 @@ impl Judge<'_> {
     }
 
     fn forwarding(&self, node: &NodeName, facts: &HostFacts) -> Option<Problem> {
-        const NAME: &str = "net.ipv4.ip_forward";
         let is_node = facts.kubeconfigs.get().ok()?.contains_key("kubelet.conf");
-        if !is_node || facts.sysctls.get().ok()?.get(NAME)? != "0" {
-            return None;
-        }
-        let file = next_boot::lost_settings(facts).find(|why| why.contains(NAME));
+        let sysctls = facts.sysctls.get().ok().filter(|_| is_node)?;
+        let is_off = |name: &str| sysctls.get(name).is_some_and(|value| value == "0");
+        // Hosts report the setting for IPv6 where Quorate has set it.
+        let (name, effect) = [
+            (
+                "net.ipv4.ip_forward",
+                "IP forwarding is off, so its pods reach nothing",
+            ),
+            (
+                crate::state::Prepared::IPV6_FORWARDING,
+                "IPv6 forwarding is off, so its pods reach nothing over IPv6",
+            ),
+        ]
+        .into_iter()
+        .find(|(name, _)| is_off(name))?;
+        let file = next_boot::lost_settings(facts).find(|why| why.contains(name));
         let what = format!(
-            "IP forwarding is off, so its pods reach nothing{}",
+            "{effect}{}",
             file.map(|why| format!("; {why}")).unwrap_or_default()
         );
         let problem = Problem::on_node(ProblemKind::ForwardingOff, node, what);
         Some(match next_boot::is_own(&self.intent.spec, node, facts) {
             true => problem,
-            false => problem.by_hand(format!("run `sysctl -w {NAME}=1` on {node}")),
+            false => problem.by_hand(format!("run `sysctl -w {name}=1` on {node}")),
         })
     }
 

@@ -24,7 +24,7 @@ use crate::{
         manifest::COMPONENTS,
         settings::Settings,
     },
-    primitives::{cgroup::Cgroup, image::Image},
+    primitives::{cgroup::Cgroup, families, image::Image},
 };
 
 /// Maximum size of a configuration that is read, in bytes. kubeadm's own configurations have less than 4 KiB.
@@ -51,6 +51,9 @@ pub struct Adopted {
     /// Their static pod of kube-vip.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kube_vip: Option<Box<KubeVip>>,
+    /// Whether their kubelets are given an IPv6 address beside the IPv4 one. A cluster can have IPv6 ranges without that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nodes_have_ipv6: bool,
 }
 
 /// The part of a ClusterConfiguration for one component.
@@ -113,6 +116,7 @@ impl Adopted {
             arguments: BTreeMap::new(),
             proxies: BTreeMap::new(),
             kube_vip: None,
+            nodes_have_ipv6: false,
         })
     }
 
@@ -203,11 +207,14 @@ impl Adopted {
         }
         for network in ["podSubnet", "serviceSubnet"] {
             let value = self.text(&["networking", network]).unwrap_or_default();
-            if value.contains(':') {
+            if families::ranges(&value)
+                .next()
+                .is_some_and(families::is_ipv6)
+            {
                 note(
                     &format!("networking.{network}"),
                     value,
-                    "IPv6 is not supported, neither alone nor beside IPv4",
+                    "IPv6 is only supported as the second family, after IPv4",
                     false,
                 );
             }
@@ -475,9 +482,13 @@ networking:
         let found = Adopted::read(&external, None).unwrap().obstacles();
         assert_eq!(found.first().unwrap().field, "etcd.external");
         let both = OLD.replace("10.244.0.0/16", "10.244.0.0/16,fd00:10::/64");
-        let found = Adopted::read(&both, None).unwrap().obstacles();
-        assert_eq!(found.first().unwrap().field, "networking.podSubnet");
-        assert!(!found.first().unwrap().fixable);
+        assert_eq!(Adopted::read(&both, None).unwrap().obstacles(), [].into());
+        for ranges in ["fd00:10::/64", "fd00:10::/64,10.244.0.0/16"] {
+            let text = OLD.replace("10.244.0.0/16", ranges);
+            let found = Adopted::read(&text, None).unwrap().obstacles();
+            assert_eq!(found.first().unwrap().field, "networking.podSubnet");
+            assert!(!found.first().unwrap().fixable);
+        }
     }
 
     fn rendered(text: &str, own: &str) -> Value {

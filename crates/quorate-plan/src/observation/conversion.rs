@@ -49,7 +49,11 @@ impl Adopted {
     /// [`Missing`] when it was not seen there.
     pub fn like(mut self, control_plane_node: &HostFacts) -> Result<Self, Missing> {
         if let Some(kubelet) = control_plane_node.kubelet.get()? {
-            self.arguments = inheritance::inherited(&kubelet.arguments().values);
+            let arguments = kubelet.arguments().values;
+            self.arguments = inheritance::inherited(&arguments);
+            let addresses = arguments.get("node-ip");
+            self.nodes_have_ipv6 =
+                addresses.is_some_and(|all| crate::primitives::families::ipv6(all).is_some());
         }
         if let Some(server) = control_plane_node.manifests.get()?.get("kube-apiserver") {
             self.proxies = server.proxies.clone();

@@ -500,6 +500,9 @@ pub struct Machine {
     pub clock_ms: u64,
     /// The host's addresses.
     pub addresses: BTreeSet<IpAddr>,
+    /// For its IPv4 addresses, the IPv6 address that a node of a dual-stack cluster has beside that one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ipv6_beside: BTreeMap<IpAddr, std::net::Ipv6Addr>,
     /// Hash of the `quorate` binary that made this report.
     pub binary: String,
 }

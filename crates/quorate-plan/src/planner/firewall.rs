@@ -7,6 +7,7 @@ use std::{
 
 use crate::{
     Ensure, Goal, HostState, Intent, NodeName, Observation, Place, Plan, Refusal, Spec,
+    primitives::families,
     spec::{
         Role,
         ports::{self, Probe, Protocol},
@@ -140,7 +141,16 @@ fn advice(spec: &Spec, seen: &Observation, node: &NodeName) -> Option<String> {
         .ok()??
         .firewall
         .filter(|_| spec.network.open_ports_for.is_empty())?;
-    let commands = PortsOpened::of(spec, node)?.commands(firewall);
+    let mut opened = PortsOpened::of(spec, node)?;
+    if families::ipv6(&spec.network.pods).is_some() {
+        let ipv6 = |node| {
+            let machine = seen.host(node).ok()?.machine.get().ok()?;
+            machine.ipv6_beside.get(&spec.machine(node)?.address)
+        };
+        let addresses = spec.nodes().filter_map(ipv6);
+        opened.sources.extend(addresses.map(ToString::to_string));
+    }
+    let commands = opened.commands(firewall);
     Some(format!(
         "{} is active. Name the hosts' network in `network.openPortsFor`, or run there as root: {commands}",
         firewall.name()

@@ -17,6 +17,7 @@ pub mod firewall;
 mod leaving_node;
 mod lost;
 mod maintain;
+mod networks;
 mod old_address;
 mod old_address_rule;
 mod other_runtime;

@@ -112,7 +112,7 @@ fn draft_retirement(
             closed,
         )),
         Some(now) if now.rule == rule && now.loaded => {
-            came(now, &original, intent, draft);
+            came(now, &original, facts, intent, draft);
             let quiet = now.over >= Duration::from_secs(quiet_for_s);
             quiet.then_some((
                 "Refuse clients outside the cluster at the old address",
@@ -131,13 +131,18 @@ fn draft_retirement(
 }
 
 /// A client that connected in the recorded time counts like one that is connected now.
-fn came(now: &OldAddress, original: &Peer, intent: &Intent, draft: &mut Draft) {
-    let to = std::net::SocketAddr::new(original.address, 6443);
+fn came(now: &OldAddress, original: &Peer, facts: &HostFacts, intent: &Intent, draft: &mut Draft) {
+    let machine = facts.machine.get().ok();
+    let ipv6 = machine.and_then(|machine| machine.ipv6_beside.get(&original.address));
+    let to = |from: &IpAddr| match ipv6 {
+        Some(own) if from.is_ipv6() => (*own, 6443).into(),
+        Some(_) | None => (original.address, 6443).into(),
+    };
     let connected_clients: BTreeSet<ConnectedClient> = now
         .connected_clients
         .iter()
         .map(|from| ConnectedClient {
-            to,
+            to: to(from),
             from: *from,
             process: Some(format!("a client in the last {} s,", now.rule.remember_s)),
         })

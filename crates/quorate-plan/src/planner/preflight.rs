@@ -3,7 +3,7 @@
 
 use quorate_base::releases::NEEDS_CONTAINERD_2_SINCE;
 
-use super::{draft::Draft, proxy_mode, situation, system};
+use super::{draft::Draft, networks, proxy_mode, situation, system};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal,
     observation::{Cgroup, HostFacts, Machine, Power, Unit, VolumeContent},
@@ -202,6 +202,8 @@ fn requirements(
     }
     if role != Role::Balancer && !joined {
         found.extend(proxy_mode::unfit(&intent.spec, node, machine));
+        // The planner itself reports settings of the cluster that are unknown.
+        found.extend(networks::lacks_ipv6(intent, seen, node, machine).unwrap_or_default());
     }
     // The distribution's containerd package installs `runc` too.
     let bundled = intent.spec.packages.is_none();
@@ -236,7 +238,6 @@ fn requirements(
             seen: "cgroup v1: boot it with `systemd.unified_cgroup_hierarchy=1`".into(),
         });
     }
-    // The planner itself reports settings of the cluster that are unknown.
     if !joined && machine.swap && matches!(refuses_swap(intent, seen, role, facts), Ok(true)) {
         found.push(Refusal::UnfitHost {
             node: node.clone(),

@@ -504,6 +504,10 @@ pub(super) fn unchanged_but_version(spec: &Spec, seen: &Observation) -> Result<(
             wanted: spec.endpoint.to_string(),
         });
     }
+    // The file of another tool's cluster does not describe its networks.
+    if config.adopted.is_none() && !spec.control_plane.keys().any(|node| foreign(seen, node)) {
+        super::networks::unchanged(spec, seen)?;
+    }
     same_balancers(spec, seen)
 }
 

@@ -4,6 +4,7 @@ pub mod address;
 pub mod cgroup;
 pub mod diagnostic;
 pub(crate) mod digest;
+pub mod families;
 pub mod image;
 pub mod name;
 pub mod proxies;

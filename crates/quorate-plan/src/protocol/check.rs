@@ -88,6 +88,10 @@ pub struct Pod {
     pub address: IpAddr,
     /// The address of a new Service for it alone. Only a few pods have one.
     pub service: Option<IpAddr>,
+    /// Its IPv6 address, in a dual-stack cluster.
+    pub ipv6: Option<IpAddr>,
+    /// That of its Service.
+    pub service_ipv6: Option<IpAddr>,
 }
 
 /// What a node passed before a rolling operation took it out of service.

@@ -159,7 +159,12 @@ pub(super) fn check(
 
     let network = file.network.unwrap_or_default();
     let nets = nets::networks(findings, &network, subnet.as_ref(), &everyone, &file.span);
-    let open_ports_for = nets::of_hosts(findings, network.open_ports_for.as_ref(), &everyone);
+    let open_ports_for = nets::of_hosts(
+        findings,
+        network.open_ports_for.as_ref(),
+        &everyone,
+        nets.as_ref(),
+    );
     endpoint::is_free(findings, balancers.as_ref(), &everyone, nets.as_ref());
     nets::room_for_nodes(
         findings,
@@ -210,8 +215,8 @@ pub(super) fn check(
             cni,
             without_kube_proxy,
             open_ports_for,
-            pods: nets.pods.net.to_string(),
-            services: nets.services.net.to_string(),
+            pods: nets.pods.text(),
+            services: nets.services.text(),
         },
         provider: match kind {
             ProviderKind::Local => Provider::Local {

@@ -241,7 +241,10 @@ pub(super) fn with_exceptions(mut spec: Spec) -> Spec {
             &spec.network.pods,
             &spec.network.services,
         ];
-        proxy.no_proxy.extend(own.map(String::clone));
+        let own = own
+            .into_iter()
+            .flat_map(|own| crate::primitives::families::ranges(own));
+        proxy.no_proxy.extend(own.map(str::to_owned));
         proxy.nodes = nodes;
     }
     spec

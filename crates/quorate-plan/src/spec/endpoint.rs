@@ -446,7 +446,11 @@ pub(super) fn host_of(findings: &mut Findings<'_>, written: &At<String>) -> Opti
     }
     if raw.trim_matches(['[', ']']).parse::<Ipv6Addr>().is_ok() {
         findings
-            .report(Code::Ipv6, written.span.clone(), "IPv6 is not supported")
+            .report(
+                Code::Ipv6,
+                written.span.clone(),
+                "IPv6 is not supported here",
+            )
             .label = "expected a DNS name or an IPv4 address".into();
         return None;
     }

@@ -460,7 +460,11 @@ pub(super) fn ipv4(findings: &mut Findings<'_>, written: &At<String>) -> Option<
     let raw = written.value.trim_start_matches('[').trim_end_matches(']');
     if raw.parse::<Ipv6Addr>().is_ok() {
         findings
-            .report(Code::Ipv6, written.span.clone(), "IPv6 is not supported")
+            .report(
+                Code::Ipv6,
+                written.span.clone(),
+                "IPv6 is not supported here",
+            )
             .label = "expected an IPv4 address".into();
         return None;
     }

@@ -15,6 +15,7 @@ mod findings;
 mod hardening;
 mod hosts;
 mod inventory;
+mod ipv6;
 mod kubelet;
 mod kubelet_fields;
 mod labels;
@@ -202,9 +203,9 @@ pub struct NetworkSpec {
     /// The hosts' networks, for which Quorate opens firewalld and ufw. Empty: it changes no firewall.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open_ports_for: Vec<String>,
-    /// Addresses of pods.
+    /// Addresses of pods, as [`crate::primitives::families`] reads them. IPv4 comes first.
     pub pods: String,
-    /// Addresses of services.
+    /// Addresses of services, in the same form.
     pub services: String,
 }
 

@@ -2,13 +2,19 @@
 
 use std::ops::Range;
 
+use ipnet::Ipv6Net;
+
 use super::{
     findings::Findings,
     hosts::Found,
+    ipv6,
     network::{Net, NetError, unusable},
     raw::{self, At, CniKey},
 };
-use crate::primitives::diagnostic::{Also, Code};
+use crate::primitives::{
+    diagnostic::{Also, Code},
+    families::is_ipv6,
+};
 
 /// Default network of local hosts. It is inside 10.0.0.0/8, and avoids the networks that Docker, libvirt, Flannel and kubeadm use.
 const SUBNET: &str = "10.177.64.0/24";
@@ -25,6 +31,18 @@ pub(super) struct Placed {
     pub(super) span: Range<usize>,
     /// Whether it is a default, and not written in the file.
     defaulted: bool,
+    /// The IPv6 network that follows it.
+    ipv6: Option<At<Ipv6Net>>,
+}
+
+impl Placed {
+    /// Both networks, as kubeadm writes them.
+    pub(super) fn text(&self) -> String {
+        match &self.ipv6 {
+            Some(ipv6) => format!("{},{}", self.net, ipv6.value),
+            None => self.net.to_string(),
+        }
+    }
 }
 
 /// The cluster's networks.
@@ -44,6 +62,7 @@ fn read(
             net: Net::parse(default).expect("the default is a network"),
             span: group,
             defaulted: true,
+            ipv6: None,
         });
     };
     let short: String = value.chars().take(60).collect();
@@ -63,11 +82,12 @@ fn read(
                 net,
                 span: span.clone(),
                 defaulted: false,
+                ipv6: None,
             })
         }
         Err(NetError::Ipv6) => {
             findings
-                .report(Code::Ipv6, span.clone(), "IPv6 is not supported")
+                .report(Code::Ipv6, span.clone(), "IPv6 is not supported here")
                 .label = "expected an IPv4 network".into();
             None
         }
@@ -92,6 +112,42 @@ fn read(
             None
         }
     }
+}
+
+/// Reads an IPv4 network, and the IPv6 network that may follow it.
+fn of_both_families(
+    findings: &mut Findings<'_>,
+    key: Option<&At<Vec<At<String>>>>,
+    default: &str,
+    group: Range<usize>,
+) -> Option<Placed> {
+    let written = key.map_or(&[][..], |key| &key.value);
+    let families = Vec::from_iter(written.iter().map(|one| is_ipv6(&one.value)));
+    let (code, message, label) = match families[..] {
+        [] | [false] => return read(findings, written.first(), default, group),
+        [false, true] => {
+            let first = read(findings, written.first(), default, group);
+            let ipv6 = Some(ipv6::read(findings, &written[1])?);
+            return Some(Placed { ipv6, ..first? });
+        }
+        [true] => (
+            Code::Ipv6,
+            "IPv6 alone is not supported",
+            format!("for dual stack, write an IPv4 network such as {default} before it"),
+        ),
+        [true, false] => (
+            Code::Ipv6,
+            "IPv6 as the first family is not supported",
+            "write the IPv4 network first".to_owned(),
+        ),
+        _ => (
+            Code::NotANetwork,
+            "there are several networks of one family",
+            "expected an IPv4 network, and at most an IPv6 network after it".to_owned(),
+        ),
+    };
+    findings.report(code, key?.span.clone(), message).label = label;
+    None
 }
 
 /// The network of local hosts.
@@ -122,14 +178,33 @@ pub(super) fn of_hosts(
     findings: &mut Findings<'_>,
     key: Option<&At<Vec<At<String>>>>,
     everyone: &[&Found],
+    cluster: Option<&Nets>,
 ) -> Vec<String> {
-    let Some(key) = key else { return Vec::new() };
-    let Some(nets) = listed(findings, key) else {
+    let Some(key) = key.filter(|key| !key.value.is_empty()) else {
+        return Vec::new();
+    };
+    let (of_ipv6, of_ipv4): (Vec<_>, _) =
+        (key.value.iter().cloned()).partition(|one| is_ipv6(&one.value));
+    if of_ipv6.is_empty() && cluster.is_some_and(|nets| nets.pods.ipv6.is_some()) {
+        let what = "the firewalls would not admit the IPv6 traffic of pods";
+        ipv6::lacks(findings, &key.span, what, "add the hosts' IPv6 network");
+    }
+    let of_ipv6 = Vec::from_iter(of_ipv6.into_iter().filter_map(|mut one| {
+        if !one.value.contains('/') {
+            one.value += "/128";
+        }
+        Some(ipv6::read(findings, &one)?.value.to_string())
+    }));
+    let of_ipv4 = At {
+        value: of_ipv4,
+        span: key.span.clone(),
+    };
+    let Some(nets) = listed(findings, &of_ipv4) else {
         return Vec::new();
     };
     if let Some(host) = everyone
         .iter()
-        .find(|host| !nets.is_empty() && !nets.iter().any(|net| net.contains(host.address)))
+        .find(|host| !nets.iter().any(|net| net.contains(host.address)))
     {
         findings
             .report(
@@ -139,7 +214,8 @@ pub(super) fn of_hosts(
             )
             .label = format!("expected a network with {}", host.address);
     }
-    nets.iter().map(ToString::to_string).collect()
+    let nets = nets.iter().map(ToString::to_string);
+    nets.chain(of_ipv6).collect()
 }
 
 /// A list of networks and single addresses. `None`: one is invalid, which was reported.
@@ -164,8 +240,8 @@ pub(super) fn networks(
     } else {
         network.span.clone()
     };
-    let pods = read(findings, network.pods.as_ref(), PODS, group.clone());
-    let services = read(findings, network.services.as_ref(), SERVICES, group);
+    let pods = of_both_families(findings, network.pods.as_ref(), PODS, group.clone());
+    let services = of_both_families(findings, network.services.as_ref(), SERVICES, group);
     let known: Vec<(&str, &Placed)> = [
         ("hosts", subnet),
         ("services", services.as_ref()),
@@ -210,6 +286,20 @@ pub(super) fn networks(
     }
     if !(8..=24).contains(&pods.net.bits()) {
         size(findings, "pods", &pods, "8 to 24");
+    }
+    // Another tool's cluster may have any combination that Kubernetes accepts.
+    let is_installed = !matches!(network.cni.as_ref().map(|at| &at.value), Some(CniKey::None));
+    if is_installed {
+        ipv6::check(findings, pods.ipv6.as_ref(), services.ipv6.as_ref());
+    }
+    if let (true, None, Some(services)) = (is_installed, &pods.ipv6, &services.ipv6) {
+        let what = "services have IPv6 addresses, and pods have none";
+        ipv6::lacks(
+            findings,
+            &services.span,
+            what,
+            "add an IPv6 network to `pods`",
+        );
     }
     Some(Nets { pods, services })
 }
@@ -261,6 +351,9 @@ pub(super) fn room_for_nodes(
     let Some(Nets { pods, .. }) = nets else {
         return;
     };
+    if let Some(pods) = &pods.ipv6 {
+        ipv6::room_for_nodes(findings, pods, nodes);
+    }
     // If users install their own pod network and the file has no address range for pods, the default does not apply: a converted cluster has other
     // addresses.
     let theirs = matches!(cni, Some(CniKey::None)) && pods.defaulted;

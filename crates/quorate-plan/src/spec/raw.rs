@@ -106,7 +106,7 @@ groups! {
         /// The cluster's name: 1 to 40 of a-z, 0-9 and `-`. Unique among the clusters of one operator.
         #[schemars(required)]
         name = "name": required At<String>,
-        /// The exact Kubernetes version: 1.34.x to 1.37.x, or from 1.29.x on for a cluster of another tool. With a later one, only
+        /// The exact Kubernetes version: 1.34.x to 1.38.x, or from 1.29.x on for a cluster of another tool. With a later one, only
         /// [some commands](../runbooks/unknown-version.md) work. Default: 1.35.4.
         kubernetes = "kubernetes": optional At<String>,
         /// The API's stable name, and the load balancer behind it.
@@ -394,10 +394,12 @@ groups! {
         kube_proxy = "kubeProxy": optional At<bool>,
         /// [Its mode](settings.md#kube-proxys-mode). `quorate tune` applies a change. Default: it stays as it is, which is `iptables` in a new cluster.
         kube_proxy_mode = "kubeProxyMode": optional At<ProxyMode>,
-        /// Addresses of pods. Every node gets a /24. Default: 10.244.0.0/16.
-        pods = "pods": optional At<String>,
-        /// Addresses of services. Default: 10.96.0.0/12.
-        services = "services": optional At<String>,
+        /// Addresses of pods: an IPv4 network, and for [dual stack](dual-stack.md) an IPv6 network after it. Every node gets a /24 and a /64. Default: 10.244.0.0/16.
+        #[schemars(extend("type" = ["string", "array"]))]
+        pods = "pods": optional At<Vec<At<String>>>,
+        /// Addresses of services, in the same form. Default: 10.96.0.0/12.
+        #[schemars(extend("type" = ["string", "array"]))]
+        services = "services": optional At<Vec<At<String>>>,
         /// The networks or addresses of all hosts. With this key, Quorate [opens the cluster's ports](hosts.md#firewalls) for them where firewalld or ufw is
         /// active, and the API's for everyone. Default: it changes no firewall.
         open_ports_for = "openPortsFor": optional At<Vec<At<String>>>,

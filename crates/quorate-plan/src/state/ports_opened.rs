@@ -9,7 +9,7 @@ use crate::{
     NodeName, Observation, Spec,
     kubeadm::Peer,
     observation::Firewall,
-    primitives::digest::digest,
+    primitives::{digest::digest, families},
     spec::{
         self,
         ports::{self, Protocol},
@@ -27,7 +27,7 @@ pub struct PortsOpened {
     pub internal: BTreeSet<(Protocol, u16)>,
     /// The addresses or networks of the cluster's hosts.
     pub sources: Vec<String>,
-    /// The network of pods, whose packets are accepted and forwarded. `None`: the host runs no pods.
+    /// The networks of pods, whose packets are accepted and forwarded. `None`: the host runs no pods.
     pub pods: Option<String>,
     /// Networks, each with a TCP port at which it may read metrics.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -89,9 +89,12 @@ impl PortsOpened {
     /// One line for a shell, which adds the rules. Quorate prints it, or runs it.
     pub fn commands(&self, firewall: Firewall) -> String {
         // A saved plan could contain any text.
-        let plain =
-            |network: &String| network.replace(|c: char| !matches!(c, '0'..='9' | '.' | '/'), "");
-        let sources: Vec<String> = self.sources.iter().map(plain).collect();
+        let plain = |network: &str| {
+            network.replace(|c: char| !(c.is_ascii_hexdigit() || ".:/".contains(c)), "")
+        };
+        let (ipv6_sources, sources): (Vec<String>, Vec<String>) = (self.sources.iter())
+            .map(|source| plain(source))
+            .partition(|source| families::is_ipv6(source));
         let mut for_all: Vec<String> = self
             .api
             .iter()
@@ -102,7 +105,8 @@ impl PortsOpened {
                 }
             })
             .collect();
-        for_all.extend(self.pods.iter().map(plain).map(|pods| match firewall {
+        let pods = self.pods.iter().flat_map(|pods| families::ranges(pods));
+        for_all.extend(pods.map(plain).map(|pods| match firewall {
             Firewall::Ufw => format!("ufw allow from {pods}; ufw route allow from {pods}"),
             Firewall::Firewalld => format!("firewall-cmd -q $p --zone=trusted --add-source={pods}"),
         }));
@@ -129,6 +133,20 @@ impl PortsOpened {
                 "for s in {}; do for r in {}; do {add}; done; done",
                 sources.join(" "),
                 rules.join(" ")
+            ));
+        }
+        // Only the pod network's tunnels use IPv6.
+        let for_pods = Vec::from_iter(
+            (self.internal.iter().zip(&rules))
+                .filter(|((protocol, _), _)| *protocol == Protocol::Udp)
+                .map(|(_, rule)| rule.as_str()),
+        );
+        if !for_pods.is_empty() && !ipv6_sources.is_empty() {
+            for_all.push(format!(
+                "for s in {}; do for r in {}; do {}; done; done",
+                ipv6_sources.join(" "),
+                for_pods.join(" "),
+                add.replace("ipv4", "ipv6")
             ));
         }
         for_all.extend(self.metrics.iter().map(|(network, port)| {
@@ -161,7 +179,10 @@ impl EndState for PortsOpened {
             .iter()
             .map(|port| format!("TCP {port} for everyone"));
         let internal = self.internal.iter().map(|(protocol, port)| {
-            format!("{} for {}", protocol.with(*port), self.sources.join(", "))
+            let is_admitted = |one: &&str| *protocol == Protocol::Udp || !families::is_ipv6(one);
+            let sources =
+                Vec::from_iter(self.sources.iter().map(String::as_str).filter(is_admitted));
+            format!("{} for {}", protocol.with(*port), sources.join(", "))
         });
         let metrics = self
             .metrics

@@ -23,6 +23,9 @@ pub struct Prepared {
 }
 
 impl Prepared {
+    /// The kernel setting with which a host forwards IPv6.
+    pub const IPV6_FORWARDING: &str = "net.ipv6.conf.all.forwarding";
+
     /// Without kernel settings: those of the host stay.
     pub(crate) fn marked(spec: &Spec, node: &NodeName) -> Self {
         Self {

@@ -79,6 +79,7 @@ pub fn empty(name: &str) -> HostFacts {
             lacks_ctr: false,
             system: None,
             lacks_etcdutl: false,
+            ipv6_beside: Default::default(),
             lacks_package_manager: false,
             fixed_conntrack_limit: false,
             shared_disk: false,

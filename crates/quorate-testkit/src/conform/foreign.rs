@@ -9,6 +9,7 @@ use quorate_plan::{
 
 use super::imagine::{grow, planned, settings};
 use crate::World;
+use crate::world::kubelet_of;
 
 /// Whether the plan converts an existing cluster.
 pub(super) fn converts(intent: &Intent) -> bool {
@@ -112,7 +113,7 @@ pub(super) fn bootstrapped_by_its_owner(
     if let Some(adopted) = settings.adopted.as_deref() {
         world.was_made_with(&original, adopted);
         let disk = &mut world.machine_mut(&original).disk;
-        disk.kubelet = settings.kubelet();
+        disk.kubelet = kubelet_of(settings);
         // kubeadm sets the proxy variables of all components but etcd.
         for (_, manifest) in disk
             .manifests
@@ -247,7 +248,7 @@ pub(super) fn learn(world: &mut World, approved: &Plan) {
         }
         let machine = world.machine_mut(&node);
         machine.hardware.kind = settings.kind;
-        machine.disk.kubelet = settings.kubelet();
+        machine.disk.kubelet = kubelet_of(settings);
         for (_, manifest) in machine
             .disk
             .manifests

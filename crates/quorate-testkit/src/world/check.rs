@@ -67,6 +67,8 @@ impl World {
                     (Pods::default(), vec![passed(TrialKind::Namespace, None)]);
                 for node in images.keys() {
                     let pod = Pod {
+                        ipv6: Some(std::net::Ipv6Addr::LOCALHOST.into()),
+                        service_ipv6: None,
                         name: String::new(),
                         address: self.machine(node).address,
                         service: None,

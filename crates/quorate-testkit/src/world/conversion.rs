@@ -258,3 +258,17 @@ impl World {
         Ok(())
     }
 }
+
+/// The settings of a control-plane node's kubelet. Of its own addresses, only their families matter.
+pub(crate) fn kubelet_of(settings: &ClusterSettings) -> quorate_plan::observation::Kubelet {
+    let mut kubelet = settings.kubelet();
+    if settings
+        .adopted
+        .as_ref()
+        .is_some_and(|adopted| adopted.nodes_have_ipv6)
+    {
+        let addresses = "10.0.0.11,fd00::11".to_owned();
+        kubelet.told.values.insert("node-ip".to_owned(), addresses);
+    }
+    kubelet
+}

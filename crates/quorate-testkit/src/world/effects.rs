@@ -441,7 +441,7 @@ impl World {
         machine.disk.kubernetes.clone_from(&settings.kubernetes);
         machine.disk.kubelet = Kubelet {
             own: std::mem::take(&mut machine.disk.kubelet.own),
-            ..settings.kubelet()
+            ..super::kubelet_of(settings)
         };
         machine.enable("kubelet");
         Ok(())

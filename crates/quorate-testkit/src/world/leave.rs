@@ -96,6 +96,8 @@ pub(super) fn control_plane_manifests(
                     format!("--advertise-address={}", peer.address),
                     format!("--service-cluster-ip-range={}", settings.services),
                 ]
+            } else if name == "kube-controller-manager" {
+                vec![format!("--cluster-cidr={}", settings.pods)]
             } else {
                 Vec::new()
             };

@@ -72,6 +72,8 @@ pub struct Hardware {
     pub has_fixed_address: bool,
     /// What `status` and `check` find there, as `set` in scripts names it.
     pub faults: BTreeMap<String, String>,
+    /// Whether it has no IPv6 address.
+    pub lacks_ipv6: bool,
     /// Whether apt and dnf are missing.
     pub lacks_package_manager: bool,
     /// Whether SELinux is enforcing.
@@ -116,6 +118,7 @@ impl Default for Hardware {
             has_fixed_address: false,
             faults: BTreeMap::new(),
             lacks_etcdutl: false,
+            lacks_ipv6: false,
             lacks_package_manager: false,
             enforces_selinux: false,
             containerd: None,

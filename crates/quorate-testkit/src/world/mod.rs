@@ -49,6 +49,7 @@ use quorate_plan::{
 };
 
 pub use act::ActError;
+pub(crate) use conversion::kubelet_of;
 pub use etcd::{ClusterId, EtcdCluster};
 pub use machine::{Disk, Hardware, Machine};
 pub use nlb::Nlb;

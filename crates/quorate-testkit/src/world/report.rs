@@ -146,6 +146,13 @@ impl World {
             containerd: hardware.containerd.clone(),
             clock_ms: self.now_ms.saturating_add_signed(hardware.clock_off_ms),
             addresses: [machine.address].into(),
+            ipv6_beside: match (machine.address, hardware.lacks_ipv6) {
+                (std::net::IpAddr::V4(own), false) => {
+                    let ipv6 = 0xfd00 << 112 | u128::from(own.to_bits());
+                    [(machine.address, ipv6.into())].into()
+                }
+                _ => BTreeMap::new(),
+            },
             binary: BINARY.into(),
         }
     }

@@ -111,6 +111,7 @@ impl World {
             }
             "nft" => self.system(node).nft = Nft::Missing,
             "lacks-modules" => self.system(node).missing_modules = items.map(Into::into).collect(),
+            "lacks-ipv6" => self.machine_mut(node).hardware.lacks_ipv6 = items.count() > 0,
             "firewall" => {
                 self.system(node).firewall = [Firewall::Firewalld, Firewall::Ufw]
                     .into_iter()

@@ -91,6 +91,7 @@ fn kind(root: &Value, property: &Value) -> &'static str {
         Some("array") => "list",
         Some("object") => "group",
         Some("string") => "text",
+        None if resolved["items"]["type"] == "string" => "text, or list of texts",
         None if resolved["properties"].is_object() => "group, `true` or `false`",
         Some(_) | None => "one of these",
     }

@@ -2,6 +2,7 @@
 
 mod cloud;
 pub mod conversion;
+mod dual_stack;
 mod endpoints;
 pub mod existing;
 mod full_names;
@@ -31,6 +32,17 @@ pub const CHAINS: &[Chain] = &[
     endpoints::CHAIN,
     full_names::CHAIN,
     plain::CHAIN,
+    Chain {
+        name: "convert-dual-stack",
+        tier: Tier::Full,
+        kubernetes: OLDEST,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "convert-dual-stack",
+            about: "a dual-stack cluster is converted, with clients of its IPv6 address, and then gets settings for kubelets, Nodes and kube-proxy",
+            run: dual_stack::run,
+        }],
+    },
     Chain {
         name: "existing",
         tier: Tier::Full,

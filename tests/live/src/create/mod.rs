@@ -4,6 +4,7 @@ pub mod bad_hosts;
 pub mod bring_up;
 pub mod cluster;
 pub mod cni_manifest;
+pub mod dual_stack;
 pub mod initial_members;
 pub mod killed;
 pub mod kubeadm;
@@ -69,6 +70,28 @@ pub const CHAINS: &[Chain] = &[
             name: "ssh-serial",
             about: "existing hosts over SSH: host keys compared and pinned, a user with sudo, control-plane nodes join one by one, one is replaced",
             run: ssh_serial::run,
+        }],
+    },
+    Chain {
+        name: "dual-stack",
+        tier: Tier::Full,
+        kubernetes: crate::catalogue::PATCH_PAIR,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "dual-stack",
+            about: "pods and services have IPv4 and IPv6 through replacements, an upgrade and a restore; `check` finds a fault of IPv6 alone",
+            run: dual_stack::run,
+        }],
+    },
+    Chain {
+        name: "dual-stack-firewalls",
+        tier: Tier::Full,
+        kubernetes: crate::catalogue::OLDEST,
+        needs: &[Need::Packaging],
+        scenarios: &[Scenario {
+            name: "dual-stack-firewalls",
+            about: "a dual-stack cluster over SSH works behind the ufw and firewalld that Quorate has opened",
+            run: dual_stack::firewalls,
         }],
     },
     Chain {

@@ -1,7 +1,13 @@
 //! Local hosts with an unconfigured Debian, like hosts that a user provides. Commands enter them through their namespaces, so that checks do not
 //! depend on a host's sshd, its network or Quorate. Start at [`Bare::make`].
 
-use std::{collections::BTreeMap, fs, net::Ipv4Addr, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::{Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_local::{Cluster, ClusterSpec, HostName, HostSpec, Local, Opening, Power, Transport};
@@ -17,6 +23,8 @@ pub struct Bare {
     runtime: Runtime,
     cluster: Cluster,
     routed: BTreeMap<String, Routed>,
+    /// Whether hosts that are yet to be created get an IPv6 address too.
+    pub has_ipv6: bool,
 }
 
 /// The place of a host in a network behind a router on the bridge. This machine does not reach such a host.
@@ -43,6 +51,7 @@ impl Bare {
             runtime,
             cluster,
             routed: BTreeMap::new(),
+            has_ipv6: false,
         };
         for (host, number) in hosts {
             bare.add(host, *number)?;
@@ -61,7 +70,15 @@ impl Bare {
             runtime: runtime()?,
             cluster,
             routed: BTreeMap::new(),
+            has_ipv6: false,
         })
+    }
+
+    /// The IPv6 address of a host that has one.
+    pub fn ipv6(&self, host: &str) -> Result<Ipv6Addr> {
+        let mut spec = HostSpec::new(name(host)?, self.address(host)?);
+        spec.has_ipv6 = true;
+        spec.ipv6().context("it has no IPv6 address")
     }
 
     /// The name of the hosts' bridge.
@@ -102,6 +119,7 @@ impl Bare {
     /// Creates another host and leaves it powered off.
     pub fn create(&self, host: &str, number: u8) -> Result<()> {
         let mut spec = HostSpec::new(host.parse()?, self.cluster.subnet().host(number));
+        spec.has_ipv6 = self.has_ipv6;
         // containerd's overlays cannot be on the host's own overlay.
         spec.data_dirs.push("/var/lib/containerd".into());
         self.runtime.block_on(self.cluster.create_host(&spec))?;

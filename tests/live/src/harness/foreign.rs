@@ -17,6 +17,7 @@ use super::{
     node_setup::{EVICTION, IGNORED, NodeSetup},
     stage::Stage,
 };
+use crate::create::dual_stack;
 
 /// The host and node name of the only control-plane node.
 pub const FIRST_NODE: &str = "cp-1";
@@ -137,7 +138,7 @@ impl Foreign {
         Self::make_among(stage, hosts, names, shape)
     }
 
-    /// Builds the cluster beside hosts that exist. It creates no blank ones.
+    /// Builds the cluster beside hosts that exist. It creates no blank ones. With [`Bare::has_ipv6`], it is dual-stack.
     pub fn make_among(stage: &mut Stage, hosts: Bare, names: Names, shape: &Shape) -> Result<Self> {
         let foreign = Self {
             hosts,
@@ -254,7 +255,12 @@ impl Foreign {
         for (index, archive) in shape.images.iter().enumerate() {
             link(archive, &disk.join(format!("root/image-{index}.tar")))?;
         }
-        let address = self.hosts.address(host)?;
+        let mut address = self.hosts.address(host)?.to_string();
+        let mut forwarding = "net.ipv4.ip_forward = 1\n".to_owned();
+        if self.hosts.has_ipv6 {
+            address += &format!(",{}", self.hosts.ipv6(host)?);
+            forwarding += "net.ipv6.conf.all.forwarding = 1\n";
+        }
         for (path, text) in [
             (
                 "etc/systemd/system/containerd.service",
@@ -264,10 +270,7 @@ impl Foreign {
                 "etc/systemd/system/kubelet.service",
                 KUBELET_UNIT.to_owned(),
             ),
-            (
-                "etc/sysctl.d/90-kubernetes.conf",
-                "net.ipv4.ip_forward = 1\n".to_owned(),
-            ),
+            ("etc/sysctl.d/90-kubernetes.conf", forwarding),
             (
                 "etc/default/kubelet",
                 format!("KUBELET_EXTRA_ARGS=--node-ip={address} {EVICTION}\n"),
@@ -334,6 +337,10 @@ impl Foreign {
         } else {
             IGNORED
         };
+        let (pods, services) = match self.hosts.has_ipv6 {
+            true => (dual_stack::PODS, dual_stack::SERVICES),
+            false => ("10.244.0.0/16", "10.96.0.0/12"),
+        };
         let config = format!(
             "apiVersion: kubeadm.k8s.io/{api}
 kind: InitConfiguration
@@ -343,7 +350,7 @@ nodeRegistration: {{ name: {control_plane_node}{registration} }}
 apiVersion: kubeadm.k8s.io/{api}
 kind: ClusterConfiguration
 kubernetesVersion: v{kubernetes}
-{etcd}networking: {{ podSubnet: 10.244.0.0/16, serviceSubnet: 10.96.0.0/12 }}
+{etcd}networking: {{ podSubnet: \"{pods}\", serviceSubnet: \"{services}\" }}
 {endpoint}{cluster}---
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -366,8 +373,18 @@ kind: KubeProxyConfiguration
         if let Some(network) = &shape.network {
             return self.apply(&network.manifest);
         }
+        let ipv6 = r#"", "EnableIPv6": true, "IPv6Network": ""#;
+        let (networks, flags) = match self.hosts.has_ipv6 {
+            // The hosts have no default route for IPv6, by which Flannel would find their interface.
+            true => (
+                dual_stack::PODS.replace(',', ipv6),
+                "--kube-subnet-mgr, --iface=host0",
+            ),
+            false => ("10.244.0.0/16".to_owned(), "--kube-subnet-mgr"),
+        };
         let manifest = fs::read_to_string(stage.bundle.join("manifests/kube-flannel.yml"))?
-            .replace("${POD_NETWORK}", "10.244.0.0/16")
+            .replace("${POD_NETWORK}", &networks)
+            .replace("--kube-subnet-mgr", flags)
             .replace(stage.image("flannel")?, &official(stage, "flannel")?);
         self.apply(&manifest)
     }

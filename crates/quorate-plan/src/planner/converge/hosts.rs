@@ -169,6 +169,19 @@ impl Convergence<'_> {
         if role != Role::Balancer && !runs {
             settings.insert("net.bridge.bridge-nf-call-iptables".into(), "1".into());
         }
+        // The pod network of another tool's node may not need them, and its owner may have turned IPv6 off.
+        let is_theirs = runs && situation::foreign(self.seen, node);
+        let has_ipv6 = self.settings.adopted.as_ref().is_none_or(|adopted| {
+            let machine = self.seen.host(node).and_then(|facts| facts.machine.get());
+            adopted.nodes_have_ipv6
+                || machine.is_ok_and(|own| own.addresses.iter().any(IpAddr::is_ipv6))
+        });
+        if role != Role::Balancer && self.settings.pods_have_ipv6() && has_ipv6 && !is_theirs {
+            settings.insert(state::Prepared::IPV6_FORWARDING.into(), "1".into());
+            settings.extend(
+                (!runs).then(|| ("net.bridge.bridge-nf-call-ip6tables".into(), "1".into())),
+            );
+        }
         settings
     }
 

@@ -142,7 +142,8 @@ fn of_host(
         |client: &ConnectedClient| !by_records && (ways.contains(&client.to) || balancer(client));
     let connected_clients = facts.conversion()?.connected_clients.get()?;
     let counted = connected_clients.iter().filter(|client| {
-        client.to.ip() == old
+        // The endpoint and the `kubernetes` Service only use IPv4.
+        (client.to.ip() == old || (client.to.is_ipv6() && *node == foreign.original.name))
             && !by_endpoint(client)
             && !elsewhere(client)
             && !own(client)

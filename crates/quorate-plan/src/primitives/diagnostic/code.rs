@@ -146,8 +146,8 @@ one. It is optional only with `provider: { kind: local }`, where Quorate assigns
 An IPv4 address is expected here, such as 10.0.1.11: a name would have to be resolved on every host before there is a cluster, and etcd's
 certificates carry addresses.";
     Ipv6 = "Q0208", "IPv6", "\
-Quorate builds IPv4 clusters. IPv6 and dual-stack clusters are not supported: kubeadm, Flannel, the load balancer and the checks have not been tested
-with them. Quorate refuses the file so that the bootstrap does not fail halfway.";
+Hosts, etcd and the endpoint use IPv4. Pods and services can have IPv6 addresses too: write an IPv6 network after the IPv4 one in `network.pods` and
+`network.services`, and that of the hosts into `network.openPortsFor` if the file has that key. IPv6 alone, or as the first family, is not supported.";
     CountOrHosts = "Q0209", "`count` and `hosts`", "\
 A group of hosts needs exactly one of `count` (Quorate creates the hosts) and `hosts` (you list them). The two could contradict each other.";
     CountRange = "Q0210", "count out of range", "\
@@ -210,7 +210,7 @@ Use a DNS name that you own, or the address of a load balancer.";
 Use the address of a load balancer, or better a DNS name, which can be pointed elsewhere later. If something else forwards that address, set
 `balancer: { kind: external }`.";
     UnsupportedVersion = "Q0404", "Kubernetes version that is not supported", "\
-New clusters need Kubernetes 1.34 to 1.37. An existing cluster of another tool may run 1.29 or later: its file has `network: { cni: none }`, as
+New clusters need Kubernetes 1.34 to 1.38. An existing cluster of another tool may run 1.29 or later: its file has `network: { cni: none }`, as
 `quorate adopt` writes it. kubeadm's configuration, etcd's version and the flags of the components change between versions, and only these are tested.";
     InexactVersion = "Q0405", "version that is not exact", "\
 Write the full version, such as 1.35.4: `1.35` would mean another version next month, and two runs of one file would not give

@@ -26,15 +26,18 @@ pub(crate) fn addresses() -> BTreeSet<IpAddr> {
         .collect()
 }
 
+/// Each IPv4 address with its interface. An address with a label, such as `eth0:1`, belongs to the interface before the colon.
+pub(crate) fn ipv4() -> impl Iterator<Item = (IpAddr, String)> {
+    getifaddrs().into_iter().flatten().filter_map(|interface| {
+        let address = interface.address?.as_sockaddr_in()?.ip();
+        let name = interface.interface_name.split(':').next()?;
+        Some((address.into(), name.to_owned()))
+    })
+}
+
 /// The interface with that address.
 pub(crate) fn interface_of(address: IpAddr) -> Option<String> {
-    let mut interfaces = getifaddrs().ok()?;
-    interfaces
-        .find(|interface| {
-            let own = interface.address.as_ref().and_then(|a| a.as_sockaddr_in());
-            own.is_some_and(|own| IpAddr::V4(own.ip()) == address)
-        })
-        .map(|interface| interface.interface_name)
+    ipv4().find_map(|(own, name)| (own == address).then_some(name))
 }
 
 /// Tells the neighbours that an address is at this interface now, with a gratuitous ARP request. A link without broadcasts has none to tell.
