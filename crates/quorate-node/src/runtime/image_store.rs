@@ -19,8 +19,9 @@ const APPLY_LAYER: &str = "/containerd.services.diff.v1.Diff/Apply";
 /// containerd's default snapshotter. It keeps each layer in a plain folder.
 const SNAPSHOTTER: &str = "overlayfs";
 
-/// The key of Quorate's temporary snapshot. It is fixed, so that the next run removes one that a killed run has left.
+/// The keys of Quorate's temporary snapshots. They are fixed, so that the next run removes those that a killed run has left.
 const SCRATCH: &str = "quorate-scratch";
+const HOLD: &str = "quorate-hold";
 
 /// `PluginsRequest`, `InfoRequest` and `ListSnapshotsRequest`, which begin with a text.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -108,7 +109,7 @@ impl Scratch {
     }
 
     /// The folders of the layers below it, with the lowest first.
-    pub(crate) fn layers(&self) -> Vec<PathBuf> {
+    fn layers(&self) -> Vec<PathBuf> {
         let folders = self.option("lowerdir=").into_iter();
         let folders = folders.flat_map(|folders| folders.rsplit(':'));
         folders.map(Into::into).collect()
@@ -157,21 +158,39 @@ impl Store {
         Ok(all.map(|snapshot| snapshot.name).collect())
     }
 
-    /// Replaces the temporary snapshot by an empty one, on top of `parent`.
+    /// Keeps a layer and those below it until [`Self::remove_temporary`], and returns their folders, with the lowest first. containerd only names them in
+    /// the mount of a snapshot on top. `None`: it has collected the layer as garbage, as it may until an image is unpacked completely.
+    pub(crate) async fn hold(&self, top: &str) -> Result<Option<Vec<PathBuf>>, Status> {
+        match self.replace(HOLD, Some(top)).await {
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            result => result.map(|snapshot| Some(snapshot.layers())),
+        }
+    }
+
+    /// Replaces the snapshot for unpacking by an empty one, on top of `parent`.
     pub(crate) async fn scratch(&self, parent: Option<&str>) -> Result<Scratch, Status> {
-        self.remove_scratch().await?;
+        self.replace(SCRATCH, parent).await
+    }
+
+    async fn replace(&self, key: &str, parent: Option<&str>) -> Result<Scratch, Status> {
+        self.remove(key).await?;
         // Without this label, containerd collects it as garbage.
         let keeps = ("containerd.io/gc.root".to_owned(), "quorate".to_owned());
         let request = SnapshotRequest {
             parent: parent.unwrap_or_default().to_owned(),
             labels: [keeps].into(),
-            ..scratch_request()
+            ..snapshot_request(key)
         };
         call(&self.socket, PREPARE_SNAPSHOT, request).await
     }
 
-    pub(crate) async fn remove_scratch(&self) -> Result<(), Status> {
-        found(call(&self.socket, REMOVE_SNAPSHOT, scratch_request()).await).map(drop)
+    pub(crate) async fn remove_temporary(&self) -> Result<(), Status> {
+        self.remove(SCRATCH).await?;
+        self.remove(HOLD).await
+    }
+
+    async fn remove(&self, key: &str) -> Result<(), Status> {
+        found(call(&self.socket, REMOVE_SNAPSHOT, snapshot_request(key)).await).map(drop)
     }
 
     /// Lets containerd unpack a layer, as it does in an import.
@@ -188,10 +207,10 @@ fn text(text: &str) -> TextRequest {
     TextRequest { text: text.into() }
 }
 
-fn scratch_request() -> SnapshotRequest {
+fn snapshot_request(key: &str) -> SnapshotRequest {
     SnapshotRequest {
         snapshotter: SNAPSHOTTER.into(),
-        key: SCRATCH.into(),
+        key: key.into(),
         ..SnapshotRequest::default()
     }
 }

@@ -55,7 +55,7 @@ pub(super) async fn verify(
     evidence: &Evidence<'_>,
 ) -> Result<Verified, ActionError> {
     let verified = verify_with_scratch(blobs, image, evidence).await;
-    let removed = blobs.store.remove_scratch().await.map_err(of_containerd);
+    let removed = blobs.store.remove_temporary().await.map_err(of_containerd);
     verified.and_then(|verified| removed.map(|()| verified))
 }
 
@@ -67,13 +67,14 @@ async fn verify_with_scratch(
     let (store, target) = (blobs.store, image.target.clone().unwrap_or_default());
     let contents = blobs.contents(&target).await?;
     let snapshots = store.snapshots().await.map_err(of_containerd)?;
-    let mut layers = contents.layers.iter();
-    // containerd only names the folders of layers in the mount of a snapshot on top of them.
-    let folders = match layers.rfind(|layer| snapshots.contains(&layer.chain_id)) {
-        Some(top) => store.scratch(Some(&top.chain_id)).await,
-        None => Ok(Default::default()),
-    };
-    let folders = folders.map_err(of_containerd)?.layers();
+    let mut folders = Vec::new();
+    let from_the_top = contents.layers.iter().rev();
+    for top in from_the_top.filter(|layer| snapshots.contains(&layer.chain_id)) {
+        if let Some(held) = store.hold(&top.chain_id).await.map_err(of_containerd)? {
+            folders = held;
+            break;
+        }
+    }
     let mut record = Record {
         instance: Some(image.instance()),
         metadata_blobs: contents.metadata_blobs,
