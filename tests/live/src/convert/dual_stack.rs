@@ -1,32 +1,27 @@
 //! A dual-stack cluster of kubeadm is converted, and then gets settings from its cluster file. Start at [`run`].
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
 use quorate_testkit::conform::Happened;
 
-use super::conversion::{CONTROL_PLANE, balancer_hosts, file_of, pinned, refused};
+use super::{
+    conversion::{CONTROL_PLANE, balancer_hosts, file_of, pinned, refused},
+    settings,
+};
 use crate::{
-    create::{
-        bring_up::healthy,
-        dual_stack::{fails, has_both_families},
-    },
+    create::{bring_up::healthy, dual_stack::has_both_families},
     harness::{
         bare::Bare,
         foreign::{FIRST_NODE, Foreign, Names, Shape},
-        judge::{has_nothing_to_do, reach_services},
+        judge::has_nothing_to_do,
         stage::Stage,
     },
-    security::cluster::OWN_API,
+    upgrade::minor::stops,
 };
 
 const NAME: &str = "live-convert-dual";
 const NODES: [&str; 4] = [FIRST_NODE, "cp-2", "cp-3", "w-1"];
-
-const SETTINGS: &str = "\
-kubelet: { config: { maxPods: 50 }, workerConfig: { maxPods: 60 } }
-scheduler: { extraVolumes: [{ name: etc, hostPath: /etc/os-release, mountPath: /etc/host, readOnly: true }] }
-";
 
 /// Runs the scenario `convert-dual-stack`.
 pub fn run(stage: &mut Stage) -> Result<()> {
@@ -68,44 +63,23 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     stage.succeed(&retire)?;
     let comes = format!("curl -sfkg -m 5 https://[{old}]:6443/livez");
     stage.check("a client comes over IPv6", hosts.holds("w-1", &comes));
-    fails(stage, &retire, &["old-address-in-use", &client])?;
+    stops(stage, &retire, &["old-address-in-use", &client])?;
     stage.succeed(&["convert", "--keep-old-endpoint", "--yes", "-f", file])?;
     takes_settings(stage, hosts, file)
 }
 
 /// Nodes of kubeadm and of Quorate get the settings, and a replacement keeps them.
 fn takes_settings(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
-    let text = fs::read_to_string(file)?
-        .replace("cni: none", "cni: none, kubeProxyMode: iptables")
-        .replace("workers:\n", "workers:\n  labels: { pool: batch }\n");
-    fs::write(file, text + SETTINGS)?;
+    settings::write(file)?;
+    settings::write_proxy_mode(file)?;
     for command in [&["tune"][..], &["replace", "cp-3"]] {
         // The model does not know that the owner has chosen nftables, and has no world for the runs from there on.
         stage.tell(NAME, Happened::ByHand);
         stage.succeed(&[command, &["--yes", "-f", file]].concat())?;
     }
     healthy(stage, file, Duration::from_secs(120))?;
-    let get = format!(
-        "{OWN_API} get nodes -o jsonpath='{{.items[*].status.capacity.pods}} {{.items[*].metadata.labels.pool}}'"
-    );
-    stage.check_eq(
-        "the Nodes have their limits, and the worker its label",
-        &hosts.run(FIRST_NODE, &get)?.as_str(),
-        &"50 50 50 60 batch",
-    );
-    for node in NODES {
-        let has_rules = "test -z \"$(nft list tables | grep kube-proxy)\"; nft list table ip6 nat | grep -q KUBE-SERVICES";
-        let what = format!(
-            "{node} has the rules of the mode iptables, also for IPv6, and none of nftables"
-        );
-        stage.check(&what, hosts.holds(node, has_rules));
-    }
-    for node in CONTROL_PLANE {
-        let mounts = "cmp /etc/os-release /proc/$(pgrep -xn kube-scheduler)/root/etc/host";
-        let what = format!("the scheduler of {node} has its volume");
-        stage.check(&what, hosts.holds(node, mounts));
-    }
-    reach_services(stage, hosts, &NODES);
+    settings::hold(stage, hosts, CONTROL_PLANE)?;
+    settings::has_proxy_mode(stage, hosts, &NODES, "ip6");
     has_nothing_to_do(stage, &["tune", "--yes", "-f", file])?;
     has_both_families(stage, hosts, &NODES, file)
 }

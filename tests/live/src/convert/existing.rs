@@ -1,5 +1,5 @@
 //! A cluster that is highly available already: `kubeadm init` and `kubeadm join --control-plane` behind its owner's load balancer. Quorate takes it over
-//! without a restart. Then its first control-plane node is lost for good, and another host replaces it.
+//! without a restart, and gives it settings. Then its first control-plane node is lost for good, and another host replaces it.
 
 use std::{
     collections::BTreeMap,
@@ -15,6 +15,7 @@ use serde_json::json;
 use super::{
     conversion::{Before, endpoint, pinned},
     endpoints::{LB, server},
+    settings,
 };
 use crate::{
     backup::restore,
@@ -22,7 +23,7 @@ use crate::{
     harness::{
         bare::Bare,
         foreign::{FIRST_NODE, Foreign, Names, Shape},
-        judge::{ETCDCTL, members, voters},
+        judge::{ETCDCTL, has_nothing_to_do, members, voters},
         stage::{Stage, said},
     },
     servers::balancer::{balancer_of_its_owner, lead},
@@ -113,6 +114,10 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     lint_knows_the_nodes(stage, hosts, &file)?;
 
+    settings::write(&file)?;
+    stage.succeed(&["tune", "--yes", "-f", &file])?;
+    settings::hold(stage, hosts, [FIRST_NODE, "cp-2", "cp-3"])?;
+
     // The first control-plane node is gone, with its disk.
     hosts.power_off(FIRST_NODE)?;
     let written = fs::read_to_string(&file)?;
@@ -152,8 +157,9 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "the new node has the settings of the others",
         hosts.holds("cp-4", flag),
     );
+    settings::hold(stage, hosts, ["cp-2", "cp-3", "cp-4"])?;
 
-    // The backup still has the first node. One more host is new, and gets settings and images without a running API.
+    // The backup still has the first node, and none of the settings. One more host is new, and gets settings and images without a running API.
     hosts.power_off("cp-3")?;
     let entry = |host: &str| -> Result<String> {
         Ok(format!("name: {host}, address: {}", hosts.address(host)?))
@@ -190,6 +196,15 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "its new node has the settings of the backup",
         hosts.holds("cp-5", flag),
     );
+    settings::hold(stage, hosts, ["cp-2", "cp-4", "cp-5"])?;
+
+    settings::write_proxy_mode(&file)?;
+    let tune = ["tune", "--yes", "-f", &file];
+    // The model does not know a restored cluster.
+    stage.tell(NAME, Happened::ByHand);
+    stage.succeed(&tune)?;
+    settings::has_proxy_mode(stage, hosts, &["cp-2", "cp-4", "cp-5", "w-1"], "ip");
+    has_nothing_to_do(stage, &tune)?;
     repairs_and_removes(stage, hosts, &file)
 }
 

@@ -10,6 +10,7 @@ mod odd;
 pub mod ordinary;
 mod plain;
 mod rollback;
+mod settings;
 mod shared_address;
 mod terraform;
 mod terraform_internal;
@@ -50,7 +51,7 @@ pub const CHAINS: &[Chain] = &[
         needs: &[],
         scenarios: &[Scenario {
             name: "existing",
-            about: "a cluster with three control-plane nodes of kubeadm is taken over, a new host replaces its dead first node, and it is restored",
+            about: "a cluster with three control-plane nodes of kubeadm is taken over and gets settings, a new host replaces its dead first node, and it is restored",
             run: existing::run,
         }],
     },

@@ -11,12 +11,15 @@ use crate::{
     harness::{
         bare::Bare,
         judge::has_nothing_to_do,
-        stage::{Stage, said},
+        stage::Stage,
         stock::{self, start_firewall},
     },
     security::cluster::{Cluster, OWN_API},
     servers::official_repository::OfficialRepositories,
-    upgrade::{minor::name_version, patch::NEW},
+    upgrade::{
+        minor::{name_version, stops},
+        patch::NEW,
+    },
 };
 
 const NAME: &str = "live-dual-stack";
@@ -50,7 +53,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
 
     fs::write(file, text.replace(PODS, "10.244.0.0/16,fd00:99::/56"))?;
     let words = ["unchangeable", "network.pods"];
-    fails(stage, &["apply", "--yes", "-f", file], &words)?;
+    stops(stage, &["apply", "--yes", "-f", file], &words)?;
     fs::write(file, &text)?;
 
     for node in ["cp-3", "w-1"] {
@@ -104,28 +107,16 @@ fn finds_faults(stage: &mut Stage, cluster: &Cluster) -> Result<()> {
         "nft 'add table ip6 fault; add chain ip6 fault input { type filter hook input priority 0; }; add rule ip6 fault input udp dport 8472 drop'",
     )?;
     let words = ["w-1: a pod on", "[fd00:10:244:"];
-    fails(stage, &["check", "-f", file], &words)?;
+    stops(stage, &["check", "-f", file], &words)?;
     hosts.run(
         "w-1",
         "nft delete table ip6 fault; sysctl -qw net.ipv6.conf.all.forwarding=0",
     )?;
     stage.tell(NAME, Happened::ByHand);
     let words = ["w-1: IPv6 forwarding is off", "quorate apply"];
-    fails(stage, &["status", "-f", file], &words)?;
+    stops(stage, &["status", "-f", file], &words)?;
     stage.succeed(&["apply", "--yes", "-f", file])?;
     stage.succeed(&["check", "-f", file]).map(drop)
-}
-
-/// Checks that a command fails, and says these words.
-pub fn fails(stage: &mut Stage, command: &[&str], words: &[&str]) -> Result<()> {
-    let output = stage.quorate(command)?;
-    let text = said(&output);
-    stage.say(&text);
-    stage.check(
-        &format!("`{}` fails, and says {words:?}", command[0]),
-        !output.status.success() && words.iter().all(|word| text.contains(word)),
-    );
-    Ok(())
 }
 
 /// Checks the addresses of the Nodes, and that each host reaches the pods of cluster DNS over IPv6. Then runs `check`.
