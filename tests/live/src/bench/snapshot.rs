@@ -2,7 +2,7 @@
 //! has the method.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     net::SocketAddr,
     time::{Duration, Instant, SystemTime},
@@ -45,7 +45,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const SAVE: &str = "`etcdctl snapshot save`, s";
 const SEQUENCE: &str = "the same, then sha256sum, zstd, age and sync, s";
 const BACKUP: &str = "`quorate backup create`, with its test restore, s";
-const STATUS: &str = "`etcdutl snapshot status`, MiB/s";
+const OPEN: &str = "`age -d | zstd -d`, MiB/s";
 const VERIFY: &str = "`quorate backup verify`, MiB/s";
 const IN_PLACE: &str = "write gap, `etcdctl defrag --cluster`, ms";
 const DEFRAG: &str = "write gap, `quorate etcd defrag`, ms";
@@ -64,7 +64,7 @@ const RATIOS: [(&str, &str); 6] = [
     (RECOVER, RECOVER_BY_HAND),
     (BACKUP_GAP, SAVE_GAP),
     (BACKUP, SEQUENCE),
-    (VERIFY, STATUS),
+    (VERIFY, OPEN),
     (DEFRAG, IN_PLACE),
     (RESTORE, BY_HAND),
 ];
@@ -185,13 +185,9 @@ impl Bench {
         let bytes = fs::metadata(stage.directory.join("opened/etcd.snapshot"))?.len();
         let mib = bytes as f64 / f64::from(1 << 20);
         self.note(stage, "size of the snapshot, MiB", mib);
-        let bin = stage.bundle.join("bin");
-        let status = format!(
-            "{}/etcdutl snapshot status opened/etcd.snapshot",
-            bin.display()
-        );
-        let status_s = timed(|| shell(stage, &status))?;
-        self.note(stage, STATUS, mib / status_s);
+        let open = format!("usr/bin/age -d -i {IDENTITY} {backup} | usr/bin/zstd -d >/dev/null");
+        let open_s = timed(|| shell(stage, &open))?;
+        self.note(stage, OPEN, mib / open_s);
         let verify_s = timed(|| stage.succeed(&["backup", "verify", backup]))?;
         self.note(stage, VERIFY, mib / verify_s);
         Ok(())
@@ -255,6 +251,7 @@ impl Bench {
         let (stopped_s, _) = run.times_s("stepStarted", "restoreStopped")?;
         self.note(stage, "`quorate restore` until every `/readyz`, s", all_s);
         self.note(stage, RESTORE, all_s - stopped_s);
+        run.say_steps(stage);
         self.cluster.judge(stage, &NODES)
     }
 
@@ -307,6 +304,7 @@ impl Bench {
             "`quorate recover` until three nodes serve, s",
             run.times_s("stepStands", "serving")?.1,
         );
+        run.say_steps(stage);
         self.cluster.judge(stage, &NODES)
     }
 }
@@ -364,6 +362,24 @@ impl Run {
             entries.extend(lines.flatten());
         }
         Ok(Self { began_ms, entries })
+    }
+
+    /// Prints when each step began, and how long it took.
+    fn say_steps(&self, stage: &Stage) {
+        let step = |entry: &Value| {
+            let told = &entry["event"];
+            let state = told["step"]["ensure"]["host"].as_object()?.keys().next()?;
+            let took_ms = told["took_ms"].as_u64()?;
+            let began_ms = entry["at"].as_u64()?.checked_sub(self.began_ms + took_ms)?;
+            Some((
+                began_ms,
+                took_ms,
+                format!("{state} on {}", told["step"]["on"]["host"].as_str()?),
+            ))
+        };
+        for (began_ms, took_ms, what) in BTreeSet::from_iter(self.entries.iter().filter_map(step)) {
+            stage.say(&format!("at {began_ms:>6} ms, for {took_ms:>6} ms: {what}"));
+        }
     }
 
     /// Seconds from the start of the command to the first and to the last such event of an end state.
