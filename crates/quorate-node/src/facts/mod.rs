@@ -13,6 +13,7 @@ mod cluster_dns;
 pub(crate) mod compatibility;
 mod component_http;
 mod connections;
+mod control_plane;
 mod conversion;
 mod conversion_api;
 mod encryption;
@@ -200,42 +201,8 @@ async fn collect(
     let pods = blocking("static pod manifests", paths, manifests::look).await;
     let manifests = manifests::known(&pods, &FILES);
     let manifest_faults = manifests::faults(&pods);
-    let (with_etcd, with_api) = (
-        manifests::known(&pods, &["etcd"]),
-        manifests::known(&pods, &["kube-apiserver"]),
-    );
-    let control_plane = async {
-        let began = Instant::now();
-        let own_etcd = etcd::client(paths, &with_etcd);
-        let connected = own_etcd.as_ref().ok().and_then(Option::as_ref);
-        let converts = look.conversion.is_some();
-        let ((etcd, lacks_leader), mut api) = tokio::join!(
-            Box::pin(etcd::look(&own_etcd, &with_etcd, session_cache)),
-            Box::pin(api::look(
-                paths,
-                &with_api,
-                connected,
-                converts,
-                reads_objects
-            )),
-        );
-        let member = etcd.get().ok().and_then(Option::as_ref);
-        let has_leader = member.map(|member| member.leader.is_some());
-        session_cache
-            .overload
-            .note(began.elapsed(), has_leader, Instant::now());
-        if look.compatibility
-            && let Seen::Known {
-                value: Some(view), ..
-            } = &mut api
-        {
-            view.compatibility = Some(Box::new(seen(
-                "deprecated APIs and the pod network",
-                Box::pin(compatibility::look(paths)).await,
-            )));
-        }
-        (etcd, lacks_leader, api)
-    };
+    let with_etcd = manifests::known(&pods, &["etcd"]);
+    let with_api = manifests::known(&pods, &["kube-apiserver"]);
     let (
         files,
         etcd_volume,
@@ -265,7 +232,13 @@ async fn collect(
         runtime::booting(&tools, session_cache),
         Box::pin(endpoint::look(paths, &tools, look.endpoint.as_ref())),
         endpoint::dns(paths, look.dns),
-        control_plane,
+        Box::pin(control_plane::look(
+            paths,
+            look,
+            [&with_etcd, &with_api],
+            session_cache,
+            reads_objects
+        )),
         balancer::look(paths),
         Box::pin(conversion::look(
             paths,

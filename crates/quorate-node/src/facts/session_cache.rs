@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
@@ -43,6 +43,8 @@ pub(crate) struct SessionCache {
     pub(super) listeners: Arc<Owners>,
     /// Whether the control plane gets more time to respond.
     pub(super) overload: Overload,
+    /// Whether the member had no leader at the end of the last observation.
+    pub(super) lacked_leader: AtomicBool,
 }
 
 #[derive(Debug)]

@@ -2,7 +2,8 @@
 //!
 //! The first observation of a session has the normal time limits. If etcd or the API server is slow while etcd has a leader, the following ones
 //! have longer limits. That costs nothing once responses are fast again. A member that hangs or has lost its quorum never causes longer limits.
-//! A host whose systemd, containerd or files are slow gets them too, and repeats that observation.
+//! A host whose systemd, containerd or files are slow gets them too, and repeats that observation. A member that stays without a leader gets less
+//! time, see [`without_leader`].
 
 use std::{
     future::Future,
@@ -21,8 +22,12 @@ const EXTENSION: Duration = Duration::from_secs(4);
 /// How long the longer limits apply after a slow observation.
 const LASTS: Duration = Duration::from_secs(60);
 
+/// Time limit for a member without a leader, and for its API server. What needs no quorum takes them milliseconds, and the rest never ends.
+const WITHOUT_LEADER: Duration = Duration::from_millis(150);
+
 tokio::task_local! {
     static EXTRA: Duration;
+    static USUAL: Duration;
 }
 
 /// What the current observation adds to its time limits. Zero outside of one.
@@ -30,9 +35,14 @@ pub(crate) fn extra() -> Duration {
     EXTRA.try_with(|extra| *extra).unwrap_or_default()
 }
 
-/// [`PATIENCE`], or more in an observation of an overloaded control plane.
+/// [`PATIENCE`], or more in an observation of an overloaded control plane, or less inside [`without_leader`].
 pub(crate) fn patience() -> Duration {
-    limit(PATIENCE)
+    limit(USUAL.try_with(|usual| *usual).unwrap_or(PATIENCE))
+}
+
+/// Runs `look` with a short [`patience`] if `applies`.
+pub(crate) fn without_leader<F: Future>(applies: bool, look: F) -> impl Future<Output = F::Output> {
+    USUAL.scope(if applies { WITHOUT_LEADER } else { PATIENCE }, look)
 }
 
 /// A usual time limit of an observation, with everything that lengthens it now.
@@ -76,6 +86,14 @@ impl Overload {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_short_limit_only_applies_inside_its_scope() {
+        for (applies, limit) in [(true, WITHOUT_LEADER), (false, PATIENCE)] {
+            assert_eq!(without_leader(applies, async { patience() }).await, limit);
+            assert_eq!(patience(), PATIENCE);
+        }
+    }
 
     #[tokio::test]
     async fn only_a_slow_control_plane_with_a_leader_gets_more_time() {
