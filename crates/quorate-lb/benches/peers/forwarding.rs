@@ -1,9 +1,7 @@
 //! What forwarding and health checks cost. One load balancer runs at a time, in turns.
 
 use std::{
-    io,
-    net::SocketAddr,
-    thread,
+    io, thread,
     time::{Duration, Instant},
 };
 
@@ -11,7 +9,7 @@ use anyhow::{Context as _, Result};
 
 use crate::{
     client::{Client, download},
-    lab::{self, Lab},
+    lab::Lab,
     proxy::{Kind, Proxy, cpu_us},
     table::Table,
 };
@@ -23,25 +21,19 @@ const IDLE: usize = 5_000;
 pub fn measure(lab: &Lab, rounds: usize, table: &mut Table) -> Result<()> {
     for round in 1..=rounds {
         eprintln!("forwarding: round {round} of {rounds}");
-        let direct_us = latencies_us(lab::address(0))?;
         for kind in Kind::ALL
             .into_iter()
             .filter(|kind| *kind != Kind::QuorateEager)
         {
             let proxy = Proxy::start(lab, kind)?;
             let add = |figure, value| table.add(figure, kind, value);
-            turn(lab, &proxy, direct_us, add).context(kind.name())?;
+            turn(lab, &proxy, add).context(kind.name())?;
         }
     }
     Ok(())
 }
 
-fn turn(
-    lab: &Lab,
-    proxy: &Proxy,
-    direct_us: [f64; 2],
-    mut add: impl FnMut(&'static str, f64),
-) -> Result<()> {
+fn turn(lab: &Lab, proxy: &Proxy, mut add: impl FnMut(&'static str, f64)) -> Result<()> {
     let (address, pid) = (proxy.address, [proxy.pid()?]);
     let idle_us = cpu_us(&[&pid[..], &lab.pids()].concat(), || {
         thread::sleep(Duration::from_secs(2));
@@ -63,9 +55,6 @@ fn turn(
     let idle = open(IDLE)?;
     let grown_bytes = proxy.memory_bytes("Anonymous:")? - base_bytes;
     add("D5 bytes per idle connection", grown_bytes / IDLE as f64);
-    let [p99, p999] = latencies_us(address)?;
-    add("D4 added latency, p99, µs", p99 - direct_us[0]);
-    add("D4 added latency, p99.9, µs", p999 - direct_us[1]);
 
     let bulk_us = cpu_us(&pid, || download(address, 1 << 30))?;
     add("D1 bulk, CPU ms per GiB", bulk_us / 1e3);
@@ -83,9 +72,9 @@ fn turn(
 
     // A burst of closed connections would keep a backend from answering the shortest health checks.
     let mut idle = idle;
-    paced(IDLE as u32, 10_000, |_| drop(idle.pop()));
+    paced(IDLE as u32, 10_000, || drop(idle.pop()));
     let mut kept = open(1_000)?;
-    let arriving = thread::spawn(move || paced(500, 500, |_| Client::connect(address).is_ok()));
+    let arriving = thread::spawn(move || paced(500, 500, || Client::connect(address).is_ok()));
     let reloaded = proxy.reload()?;
     let mut served = arriving.join().expect("clients do not panic");
     served.extend(kept.iter_mut().map(|client| client.round_trip().is_ok()));
@@ -96,24 +85,13 @@ fn turn(
     Ok(())
 }
 
-/// Calls `work` on a fixed schedule, with the time at which each call was due.
-fn paced<T>(count: u32, per_s: u32, mut work: impl FnMut(Instant) -> T) -> Vec<T> {
+/// Calls `work` on a fixed schedule.
+fn paced<T>(count: u32, per_s: u32, mut work: impl FnMut() -> T) -> Vec<T> {
     let start = Instant::now();
     let call = |number| {
         let due = start + Duration::from_secs(1) * number / per_s;
         thread::sleep(due.saturating_duration_since(Instant::now()));
-        work(due)
+        work()
     };
     (0..count).map(call).collect()
-}
-
-/// The 99th and 99.9th percentile of round trips. Each counts from when it was due, so a stall counts for every request that it delays.
-fn latencies_us(address: SocketAddr) -> Result<[f64; 2]> {
-    let mut client = Client::connect(address)?;
-    let times = paced(5_000, 4_000, |due| {
-        client.round_trip().map(|()| due.elapsed())
-    });
-    let mut times = times.into_iter().collect::<io::Result<Vec<_>>>()?;
-    times.sort();
-    Ok([990, 999].map(|share| times[times.len() * share / 1000].as_secs_f64() * 1e6))
 }
