@@ -44,6 +44,21 @@ struct Round {
     busy: f64,
 }
 
+impl Round {
+    /// From the start of the first promotion to the end of the second one.
+    fn at_two_voters_s(&self) -> Option<f64> {
+        let promotes = |(title, _): &(String, f64)| title.ends_with("promote it");
+        let first = self.stages.iter().position(promotes)?;
+        let last = self.stages.iter().rposition(promotes)?;
+        (first < last).then(|| {
+            self.stages[first..=last]
+                .iter()
+                .map(|(_, took_s)| took_s)
+                .sum()
+        })
+    }
+}
+
 /// Runs this scenario.
 pub fn run(stage: &mut Stage) -> Result<()> {
     let rounds = super::rounds(ROUNDS)?;
@@ -176,6 +191,9 @@ fn tell(rounds: &[Round]) -> Result<()> {
         let figures = Figures::of(rounds.iter().map(took).collect());
         println!("  {title:<45} {figures}");
     }
+    let at_two: Option<Vec<f64>> = rounds.iter().map(Round::at_two_voters_s).collect();
+    let at_two = Figures::of(at_two.context("a round has no two promotions")?);
+    println!("time at two voters: {at_two}");
     Ok(())
 }
 
