@@ -4,9 +4,11 @@
 //! implements them for real machines, the testkit in memory.
 
 pub mod check;
+mod consider;
 pub mod decisions;
 pub mod fence;
 mod gate;
+mod hold;
 pub mod identity;
 mod image_supply;
 pub mod journal;
@@ -28,9 +30,10 @@ mod turns;
 mod unready;
 mod write_hold;
 
+pub use consider::{Purpose, consider};
 pub use image_supply::check_images;
 pub use journal::{Journal, JournalError, Recorder};
-pub use observe::{consider, etcd_devices, look_for, observe, observe_patiently};
+pub use observe::{etcd_devices, look_for, observe, observe_patiently};
 pub use run::run;
 pub use seam::{DrillHosts, Environment, HostError, Hosts, Infra, InfraError, Look, Ticket};
 pub use settle::settle;

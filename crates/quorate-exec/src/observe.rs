@@ -10,18 +10,16 @@ use std::{
 use futures_util::future::join;
 use quorate_base::timeouts::scaled;
 use quorate_plan::{
-    Intent, Missing, NodeName, Observation, Plan, Planning, Refusal, Seen,
+    Intent, Missing, NodeName, Observation, Seen,
     assessment::{Health, assess},
     kubeadm::dns_address,
     observation::{HostFacts, HostReport, InfraView, Look, Power, Sightings, Target},
-    plan,
-    plan::{Waiting, lint},
     spec::EtcdDevice,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::{
-    check_images, overload, pace,
+    overload,
     seam::{Environment, Hosts, Infra},
     side_by_side::side_by_side,
     turns::Turns,
@@ -78,169 +76,6 @@ pub async fn observe_patiently<H: Hosts, I: Infra>(
         return observe(world, intent).await;
     }
     seen
-}
-
-/// How long to wait for booting or unresponsive hosts before the first action.
-pub(crate) fn arriving_max(seen: &Observation) -> Duration {
-    let boots = |host: &Seen<HostFacts>| {
-        host.get()
-            .is_ok_and(|facts| matches!(facts.booting, Seen::Known { value: true, .. }))
-    };
-    if seen.hosts.values().any(boots) {
-        pace::BOOT_MAX
-    } else {
-        pace::VERDICT_MAX
-    }
-}
-
-/// Whether all hosts respond, and one finished booting shortly before the command began.
-fn has_just_booted(seen: &Observation) -> bool {
-    let hosts: Result<Vec<_>, _> = seen.hosts.values().map(Seen::get).collect();
-    let is_recent = |facts: &&HostFacts| facts.machine.get().is_ok_and(|it| it.just_booted);
-    hosts.is_ok_and(|hosts| hosts.iter().any(is_recent))
-}
-
-/// Observes and plans. As long as the plan only waits, repeats this for a limited time: hosts may be booting, or an unresponsive host may have to be
-/// declared dead, for which one failed observation is not enough. After hosts have booted, their components get some time to start. An overloaded
-/// cluster is observed again. `tell` receives the conditions that are awaited, and the time limit.
-pub async fn consider<H: Hosts, I: Infra>(
-    world: &Environment<H, I>,
-    intent: &Intent,
-    tell: &mut dyn FnMut(&[Waiting], Duration),
-) -> (Observation, Planning) {
-    let (mut seen, mut planning) = considered(plan, world, intent, tell).await;
-    check_images(&world.hosts, intent, &mut seen).await;
-    if !seen.unavailable_images.is_empty() {
-        planning = plan(intent, &seen);
-    }
-    let closed = crate::ports::check(&world.hosts, intent, &seen, &planning.plan).await;
-    if !closed.is_empty() {
-        planning.plan = Plan::default();
-        planning.refused.extend(closed);
-    }
-    // Do not let an operator approve a plan that would not be executed.
-    if let Err(refusal) = lint::sound(&planning.plan, &seen) {
-        planning.plan = Plan::default();
-        planning.refused.push(refusal);
-    }
-    (seen, planning)
-}
-
-pub(crate) async fn considered<H: Hosts, I: Infra>(
-    planner: fn(&Intent, &Observation) -> Planning,
-    world: &Environment<H, I>,
-    intent: &Intent,
-    tell: &mut dyn FnMut(&[Waiting], Duration),
-) -> (Observation, Planning) {
-    let began = Instant::now();
-    let mut pause = pace::LOOK_PAUSE_MIN;
-    let mut arrived: Option<Instant> = None;
-    let mut slow_since: Option<Instant> = None;
-    let mut told: Option<(Vec<Waiting>, Instant)> = None;
-    loop {
-        let asked = Instant::now();
-        let mut observed = TimedObservation::look(world, intent).await;
-        let seen = observed.now();
-        let is_slow = overload::gets_longer_limits(seen, asked.elapsed());
-        let planning = planner(intent, seen);
-        if is_amid_election(&planning, seen) && began.elapsed() < pace::FIRST_LOOK_MAX {
-            sleep(pause).await;
-            pause = pace::longer(pause);
-            continue;
-        }
-        if arrived.is_none() && !planning.refused.is_empty() && has_just_booted(seen) {
-            arrived = Some(Instant::now());
-        }
-        let (for_what, since, at_most) = match (arriving(&planning), arrived) {
-            (Some(waiting), _) => {
-                arrived = Some(Instant::now());
-                (waiting, began, arriving_max(seen))
-            }
-            (None, Some(arrived)) => match coming_up(&planning) {
-                Some(waiting) => (waiting, arrived, pace::SETTLING_MAX),
-                None => return (seen.clone(), planning),
-            },
-            // One slow response of a healthy API server is no reason to ask the operator for a run.
-            (None, None) if only_waits(&planning) => {
-                let waiting = coming_up(&planning).unwrap_or_default();
-                (waiting, began, pace::FIRST_LOOK_MAX)
-            }
-            // The first observation has the normal time limits, which an overloaded cluster may never meet.
-            (None, None) => match coming_up(&planning) {
-                Some(waiting) if is_slow && !planning.refused.is_empty() => {
-                    let since = *slow_since.get_or_insert_with(Instant::now);
-                    (waiting, since, pace::FIRST_LOOK_MAX)
-                }
-                Some(_) | None => return (seen.clone(), planning),
-            },
-        };
-        if since.elapsed() >= scaled(at_most) {
-            return (seen.clone(), planning);
-        }
-        let news = told
-            .as_ref()
-            .is_none_or(|(before, at)| *before != for_what || at.elapsed() >= pace::REASON_EVERY);
-        if news && began.elapsed() >= pace::NEWS_AFTER {
-            tell(&for_what, scaled(at_most));
-            told = Some((for_what, Instant::now()));
-        }
-        sleep(pause).await;
-        pause = pace::longer(pause);
-    }
-}
-
-/// Whether a voter may only seem unhealthy, because members responded before and after an election. A host completes the move of the leadership
-/// that a killed command has begun.
-pub(crate) fn is_amid_election(planning: &Planning, seen: &Observation) -> bool {
-    let needs_voters = |refusal: &Refusal| {
-        matches!(
-            refusal,
-            Refusal::WouldLoseQuorum { .. } | Refusal::UpgradeBlocked { .. }
-        )
-    };
-    let views = seen.etcd.values();
-    let views = views.filter_map(|view| view.get().ok()?.as_ref());
-    let leaders: BTreeSet<_> = views.map(|view| view.leader).collect();
-    leaders.len() > 1 && planning.refused.iter().any(needs_voters)
-}
-
-/// Returns what the planning waits for, if it contains nothing else.
-fn arriving(planning: &Planning) -> Option<Vec<Waiting>> {
-    let waits =
-        planning.plan.is_empty() && planning.refused.is_empty() && !planning.waiting.is_empty();
-    waits.then(|| planning.waiting.clone())
-}
-
-/// Whether there is a plan, and it changes nothing.
-fn only_waits(planning: &Planning) -> bool {
-    let plan = &planning.plan;
-    planning.refused.is_empty()
-        && !plan.is_empty()
-        && plan.steps().all(|step| step.ensure.only_waits())
-}
-
-/// Returns what becomes available by itself on hosts that have just booted: etcd elects a leader, and API servers start.
-fn coming_up(planning: &Planning) -> Option<Vec<Waiting>> {
-    let missing: Option<Vec<Waiting>> = planning
-        .refused
-        .iter()
-        .map(|refusal| match refusal {
-            Refusal::Missing { missing } => Some(missing.clone().into()),
-            _ => None,
-        })
-        .collect();
-    match missing {
-        Some(missing) if !missing.is_empty() => Some(missing),
-        Some(_) if planning.plan.begins_with_waiting() => {
-            let first = planning.plan.stages.first()?;
-            let steps = first.steps.iter().map(|step| Waiting {
-                on: step.on.clone(),
-                what: step.ensure.to_string(),
-            });
-            Some(steps.collect())
-        }
-        Some(_) | None => None,
-    }
 }
 
 /// How often each host was observed, and how often it responded.

@@ -11,7 +11,7 @@ use quorate_plan::{
 };
 
 use crate::{
-    consider, identity,
+    Purpose, consider, identity,
     journal::{Journal, JournalError, Recorder},
     run,
     seam::{Environment, Hosts, Infra},
@@ -90,6 +90,7 @@ impl Planned {
     pub async fn new<H: Hosts, I: Infra>(
         world: &Environment<H, I>,
         intent: &Intent,
+        purpose: Purpose,
         report: &mut dyn FnMut(&[Waiting], Duration),
     ) -> Self {
         let mut waited = false;
@@ -97,7 +98,7 @@ impl Planned {
             waited = true;
             report(hosts, at_most);
         };
-        let (seen, planning) = consider(world, intent, &mut report).await;
+        let (seen, planning) = consider(world, intent, purpose, &mut report).await;
         Self {
             seen,
             planning,
@@ -148,7 +149,7 @@ pub async fn operate<H: Hosts, I: Infra, F: Frontend>(
             | Verdict::Stopped { .. } => return Ok(Ending::Ran(ran)),
         }
         let mut report = |hosts: &[Waiting], at_most| frontend.waits_for_hosts(hosts, at_most);
-        planned = Planned::new(world, intent, &mut report).await;
+        planned = Planned::new(world, intent, Purpose::Run, &mut report).await;
     }
 }
 
@@ -180,7 +181,7 @@ pub async fn dns_spread<H: Hosts, I: Infra>(
     intent.removed_workers.clear();
     intent.spec.backups = None;
     let mut silent = |_: &[Waiting], _: Duration| {};
-    let planned = Planned::new(world, &intent, &mut silent).await;
+    let planned = Planned::new(world, &intent, Purpose::Run, &mut silent).await;
     let Planning { plan, refused, .. } = &planned.planning;
     // An empty plan counts too: the pods have moved meanwhile.
     let only_spreads = refused.is_empty()

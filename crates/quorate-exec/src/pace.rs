@@ -29,6 +29,9 @@ pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(90);
 /// The same limit for a cluster that is overloaded, as long as its etcd makes progress.
 pub(crate) const OVERLOAD_MAX: Duration = Duration::from_secs(300);
 
+/// How long a refusal that only a person can end is checked again, in case an action had not ended on its host.
+pub(crate) const LASTING_MAX: Duration = Duration::from_secs(3);
+
 /// An observation that takes this long may have reached a host's time limit for etcd or the API server.
 pub(crate) const SLOW_MIN: Duration = Duration::from_secs(2);
 
@@ -43,6 +46,9 @@ pub(crate) const FENCE_MAX: Duration = Duration::from_secs(30);
 
 /// How long planning waits until an unresponsive host is declared dead: three times what the verdict needs, because observations may time out.
 pub(crate) const VERDICT_MAX: Duration = Duration::from_secs(60);
+
+/// The same limit for a plan that is only shown, if no host has a route: two attempts to resolve an address on the local network.
+pub(crate) const UNROUTED_MAX: Duration = Duration::from_secs(5);
 
 /// How long a host may take to boot, as long as it reports that it is booting. Servers check their memory and disks for minutes first.
 pub(crate) const BOOT_MAX: Duration = Duration::from_secs(300);
@@ -71,7 +77,7 @@ pub(crate) const SHOWS_WITHIN: Duration = Duration::from_secs(300);
 /// How long a run waits before it reports what it is waiting for.
 pub(crate) const NEWS_AFTER: Duration = Duration::from_secs(3);
 
-/// How often a run repeats the reason why it waits or retries a step.
+/// How often a step reports why it waits or is retried.
 pub(crate) const REASON_EVERY: Duration = Duration::from_secs(10);
 
 /// Minimum time between two different reasons.

@@ -20,10 +20,12 @@ use quorate_plan::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    consider::arriving_max,
     fence::HeldLock,
-    observe::{TimedObservation, arriving_max},
+    hold::{ended, lasts, refused},
+    observe::TimedObservation,
     pace,
-    run::{act_on, ended, refused},
+    run::act_on,
     seam::{Environment, HostError, Hosts, Infra, Ticket},
     side_by_side::side_by_side,
 };
@@ -264,6 +266,7 @@ async fn open_stage<H: Hosts, I: Infra>(
             Hold::Refused(refusals) if refusals.iter().any(quorate_plan::Refusal::is_permanent) => {
                 Duration::ZERO
             }
+            Hold::Refused(refusals) if lasts(refusals, observed.now()) => pace::LASTING_MAX,
             Hold::Refused(_) | Hold::PlanChanged(_) | Hold::More(_) => pace::SETTLING_MAX,
             Hold::Waiting(_) => arriving_max(observed.now()).max(pace::SETTLING_MAX),
         };

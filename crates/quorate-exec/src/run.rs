@@ -11,24 +11,22 @@ use std::{
 
 use quorate_base::{escape, timeouts::scaled};
 use quorate_plan::{
-    Event, Intent, Observation, Operator, Place, Plan, Planning, Quorum, Refusal, Stage, Step,
-    derived::quorum,
+    Event, Intent, Observation, Operator, Plan, Planning, Refusal, Stage, Step,
     guard::passed_over,
     plan,
     plan::{
-        Waiting,
         next::{Decision, Hold, Next, next},
         urgent,
     },
     protocol::event::Verdict,
-    refusal::RefusalCode,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
     fence::{self, HeldLock},
     gate::Gate,
-    observe::{TimedObservation, arriving_max},
+    hold::{awaited, ended, is_missing, may_rest, patience, refused},
+    observe::TimedObservation,
     overload::Overload,
     pace, reuse,
     seam::{Environment, Hosts, Infra},
@@ -186,7 +184,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         let mut shown = 0;
         let began = Instant::now();
         let mut pause = pace::LOOK_PAUSE_MIN;
-        let mut told: Option<Instant> = None;
+        let mut told = BTreeSet::new();
         let mut ready = None;
         let mut gate = Gate::default();
         loop {
@@ -226,17 +224,8 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                             && began.elapsed() < pace::FENCE_MAX
                             && self.stop.asked() == Stop::No =>
                     {
-                        if began.elapsed() >= pace::NEWS_AFTER
-                            && told.is_none_or(|told| told.elapsed() >= pace::REASON_EVERY)
-                        {
-                            told = Some(Instant::now());
-                            self.tell(Event::Waiting {
-                                what: escape::line(
-                                    &refusals.first().map(Refusal::to_string).unwrap_or_default(),
-                                ),
-                                at_most_s: pace::FENCE_MAX.as_secs(),
-                            });
-                        }
+                        let what = refusals.first().map(Refusal::to_string).unwrap_or_default();
+                        self.tell_wait(&mut told, what, began, pace::FENCE_MAX);
                         sleep(pause).await;
                         pause = pace::longer(pause);
                     }
@@ -350,6 +339,22 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         }
     }
 
+    /// Reports each reason of a wait once. A delay of a few moments is not reported.
+    fn tell_wait(
+        &self,
+        told: &mut BTreeSet<String>,
+        what: String,
+        since: Instant,
+        at_most: Duration,
+    ) {
+        if since.elapsed() >= pace::NEWS_AFTER && told.insert(what.clone()) {
+            self.tell(Event::Waiting {
+                what: escape::line(&what),
+                at_most_s: at_most.as_secs(),
+            });
+        }
+    }
+
     /// Waits until a stop is requested that is allowed while the run observes and waits.
     async fn is_left(&self) {
         let enough = if self.rests.get() {
@@ -367,7 +372,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
     async fn next(&self) -> Result<Option<(Next, TimedObservation)>, Verdict> {
         let since = Instant::now();
         let mut pause = pace::LOOK_PAUSE_MIN;
-        let mut told: Option<(String, Instant)> = None;
+        let mut told = BTreeSet::new();
         let mut overload = Overload::default();
         let mut longest = Duration::ZERO;
         loop {
@@ -395,7 +400,7 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                 Err(hold) => hold,
             };
             let cause = unready::cause(&hold, &planning.plan, seen);
-            let mut usual = patience(&hold, self.acted.get(), arriving_max(seen));
+            let mut usual = patience(&hold, self.acted.get(), seen);
             longest = longest.max(usual.min(pace::SETTLING_MAX));
             // An observation that lacks information says nothing about what the run was waiting for, so it does not shorten that wait.
             if matches!(&hold, Hold::Refused(refusals) if refusals.iter().all(is_missing)) {
@@ -412,18 +417,8 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
                     (hold, _) => ended(hold),
                 });
             }
-            let what = cause.map_or_else(|| first(&hold), |cause| cause.to_string());
-            let news = told
-                .as_ref()
-                .is_none_or(|(before, at)| *before != what || at.elapsed() >= pace::REASON_EVERY);
-            // Do not report delays of a few moments.
-            if news && since.elapsed() >= pace::NEWS_AFTER {
-                self.tell(Event::Waiting {
-                    what: escape::line(&what),
-                    at_most_s: patience.as_secs(),
-                });
-                told = Some((what, Instant::now()));
-            }
+            let what = cause.map_or_else(|| awaited(&hold), |cause| cause.to_string());
+            self.tell_wait(&mut told, what, since, patience);
             tokio::select! {
                 biased;
                 () = self.is_left() => return Err(self.stopped()),
@@ -458,90 +453,6 @@ impl<H: Hosts, I: Infra> Run<'_, H, I> {
         });
         1 + place.expect("the plan is the rest of the approved one, so its stages are in it")
     }
-}
-
-/// Whether the cluster can safely stay as it is: with one voter, or with a number of voters that tolerates the loss of one.
-pub(crate) fn may_rest(seen: &Observation) -> bool {
-    match Quorum::of(seen) {
-        Ok(Some(quorum)) => {
-            let voters = quorum.voter_count();
-            voters == 1 || quorum::tolerance(voters, voters) > 0
-        }
-        // There is no cluster yet, or its quorum is unknown. Continuing would not change that.
-        Ok(None) | Err(_) => true,
-    }
-}
-
-/// How long to wait for a blocked run to become unblocked. `arriving`: how long booting machines may take.
-fn patience(hold: &Hold, acted: bool, arriving: Duration) -> Duration {
-    match hold {
-        Hold::Waiting(_) if acted => arriving.max(pace::SETTLING_MAX),
-        Hold::Waiting(_) => arriving,
-        // Machines that have just started need a while until they serve. The operator need not approve that.
-        Hold::More(plan) if plan.begins_with_waiting() => pace::SETTLING_MAX,
-        Hold::More(_) => pace::UNITS_MAX,
-        Hold::Refused(refusals) if refusals.iter().any(Refusal::is_permanent) => Duration::ZERO,
-        Hold::Refused(_) | Hold::PlanChanged(_) if acted => pace::SETTLING_MAX,
-        // Before the first action, only missing information may still appear. One failed observation is not conclusive.
-        Hold::Refused(refusals) if refusals.iter().all(Refusal::is_transient) => {
-            pace::FIRST_LOOK_MAX
-        }
-        Hold::Refused(_) => Duration::ZERO,
-        // An API server may become unready between the approval and the first action. That is no reason to ask the operator again.
-        Hold::PlanChanged(change) if change.only_waits() => pace::SETTLING_MAX,
-        Hold::PlanChanged(_) => pace::UNITS_MAX,
-    }
-}
-
-/// The first reason why a run is blocked, in one line.
-fn first(hold: &Hold) -> String {
-    let first = match hold {
-        Hold::Refused(refusals) => refusals.first().map(Refusal::to_string),
-        Hold::PlanChanged(plan_change) => Some(format!(
-            "checking whether a step outside the approved plan is needed: {plan_change}"
-        )),
-        Hold::More(plan) => plan.steps().next().map(|step| {
-            let on = match &step.on {
-                Place::Host(node) => format!(" on {node}"),
-                Place::Operator => String::new(),
-            };
-            format!(
-                "checking whether one more step is needed{on}: `{}`",
-                step.ensure
-            )
-        }),
-        Hold::Waiting(waiting) => waiting.first().map(|waiting| waiting.what.clone()),
-    };
-    first.unwrap_or_default()
-}
-
-/// The result of a run that was blocked for too long.
-pub(crate) fn ended(hold: Hold) -> Verdict {
-    match hold {
-        Hold::More(_) => Verdict::More,
-        Hold::Refused(refusals) => refused(refusals),
-        Hold::PlanChanged(plan_change) => refused(vec![Refusal::PlanChanged {
-            plan_change: Box::new(plan_change),
-        }]),
-        Hold::Waiting(waiting) => Verdict::Unknown {
-            missing: waiting.iter().map(Waiting::to_string).collect(),
-        },
-    }
-}
-
-/// Converts refusals to a result. If all of them are about missing information, the result is not a refusal.
-pub(crate) fn refused(refusals: Vec<Refusal>) -> Verdict {
-    if refusals.iter().all(is_missing) {
-        Verdict::Unknown {
-            missing: refusals.iter().map(Refusal::to_string).collect(),
-        }
-    } else {
-        Verdict::Refused { refusals }
-    }
-}
-
-fn is_missing(refusal: &Refusal) -> bool {
-    refusal.code() == RefusalCode::Missing
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Waits after the last step until the cluster is healthy: pods start, nodes become ready, etcd elects a leader. Start at [`settle`].
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::timeouts::scaled;
 use quorate_plan::{
@@ -28,7 +28,7 @@ pub async fn settle<H: Hosts, I: Infra>(
     report: &mut dyn FnMut(&str),
 ) -> Observation {
     let began = Instant::now();
-    let mut reported = String::new();
+    let mut reported = BTreeSet::new();
     // A restore goes on without workers that do not respond. One that has responded during this wait is not lost.
     let is_restore = matches!(intent.goal, Goal::Restore { .. });
     let mut lost: Vec<&NodeName> = intent.spec.workers.keys().filter(|_| is_restore).collect();
@@ -41,9 +41,8 @@ pub async fn settle<H: Hosts, I: Infra>(
         if began.elapsed() > scaled(HEALTHY_MAX) {
             return seen;
         }
-        if reason != reported {
+        if reported.insert(reason.clone()) {
             report(&reason);
-            reported = reason;
         }
         sleep(PAUSE).await;
     }

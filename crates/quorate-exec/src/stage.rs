@@ -17,10 +17,11 @@ use tokio::{
 
 use crate::{
     fence::HeldLock,
+    hold::{may_rest, refused},
     observe::TimedObservation,
     overload::Overload,
     pace,
-    run::{Run, may_rest, refused},
+    run::Run,
     seam::{HostError, Hosts, Infra},
     side_by_side::side_by_side,
     stop::Stop,

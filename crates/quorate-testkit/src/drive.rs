@@ -1,6 +1,6 @@
 //! Executes one operator's run like the command line: observe, plan, lint, run. Start at [`apply`].
 
-use quorate_exec::{Environment, StopSignal, consider, run};
+use quorate_exec::{Environment, Purpose, StopSignal, consider, run};
 use quorate_plan::{
     Event, Intent, Operator, Plan, Planning, plan::lint::lint, protocol::event::Verdict,
 };
@@ -53,7 +53,7 @@ pub async fn approve(
     seams: &Environment<MemoryHosts, MemoryInfra>,
     intent: &Intent,
 ) -> Result<Plan, Verdict> {
-    let (seen, planning) = consider(seams, intent, &mut |_, _| {}).await;
+    let (seen, planning) = consider(seams, intent, Purpose::Run, &mut |_, _| {}).await;
     let Planning {
         plan,
         waiting,

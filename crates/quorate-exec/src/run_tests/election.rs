@@ -1,7 +1,7 @@
 //! A command that starts while etcd's leadership moves.
 
 use super::*;
-use crate::observe::is_amid_election;
+use crate::consider::is_amid_election;
 
 #[test]
 fn an_upgrade_is_not_blocked_by_one_observation_of_two_leaders() {
@@ -29,5 +29,8 @@ fn an_upgrade_is_not_blocked_by_one_observation_of_two_leaders() {
 
     // The leadership may also move between the approval and the first action.
     let hold = Hold::Refused(planning.refused);
-    assert_eq!(patience(&hold, false, Duration::ZERO), pace::FIRST_LOOK_MAX);
+    assert_eq!(
+        patience(&hold, false, &Observation::default()),
+        pace::FIRST_LOOK_MAX
+    );
 }

@@ -3,6 +3,7 @@
 mod acting;
 mod election;
 mod fencing;
+mod in_vain;
 mod overloaded;
 mod stopping;
 
@@ -18,6 +19,7 @@ use quorate_plan::{
         Cgroup, EtcdView, Fencing, HostFacts, HostReport, InfraView, MachineKind, Power, Target,
     },
     protocol::wire::{ImageQuestion, Outcome},
+    refusal::RefusalCode,
     spec, state,
 };
 
@@ -145,6 +147,8 @@ struct Fake {
     power: RefCell<BTreeMap<NodeName, Power>>,
     /// Hosts that do not respond.
     silent: RefCell<BTreeSet<NodeName>>,
+    /// Hosts to which there is no route.
+    unrouted: RefCell<BTreeSet<NodeName>>,
     /// Runs that reach a host later than others do.
     far: RefCell<BTreeSet<(String, NodeName)>>,
     /// Whether responding hosts run etcd.
@@ -174,6 +178,7 @@ impl Default for Fake {
             ),
             power: RefCell::default(),
             silent: RefCell::default(),
+            unrouted: RefCell::default(),
             far: RefCell::default(),
             etcd_runs: Cell::default(),
             raft_index: Cell::new(1),
@@ -254,6 +259,9 @@ impl Fake {
 impl Hosts for &Fake {
     async fn report(&self, on: &NodeName) -> Seen<HostReport> {
         sleep(self.report_takes.get()).await;
+        if self.unrouted.borrow().contains(on) {
+            return Seen::Unknown(Missing::not_yet(format!("host {on}"), "no route to it"));
+        }
         match self.answers(on) {
             Ok(()) => Seen::now(HostReport {
                 facts: self.facts.borrow()[on].clone(),

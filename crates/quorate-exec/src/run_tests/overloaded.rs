@@ -1,6 +1,7 @@
 //! How long a run waits for missing information, and for a quorum.
 
 use super::*;
+use crate::consider::{Purpose, considered};
 
 /// Runs two stages. During the first, a fact that the second needs goes missing for `missing_s`. Returns whether the run completed, and its
 /// duration in seconds.
@@ -94,7 +95,7 @@ async fn planning_observes_a_slow_cluster_with_a_leader_again() {
         let planning = async {
             let (world, begun) = (Environment::new(&fake, &fake), Instant::now());
             let (_, planning) =
-                crate::observe::considered(planned, &world, &intent(), &mut |_, _| {}).await;
+                considered(planned, &world, &intent(), Purpose::Run, &mut |_, _| {}).await;
             (planning, begun.elapsed().as_secs())
         };
         let recovery = async {
@@ -131,7 +132,7 @@ async fn planning_waits_for_the_pods_of_a_host_that_has_just_booted() {
         let planning = async {
             let (world, begun) = (Environment::new(&fake, &fake), Instant::now());
             let (_, planning) =
-                crate::observe::considered(planned, &world, &intent(), &mut |_, _| {}).await;
+                considered(planned, &world, &intent(), Purpose::Run, &mut |_, _| {}).await;
             (planning, begun.elapsed().as_secs())
         };
         let start = async {
@@ -234,9 +235,13 @@ async fn a_wait_that_was_not_approved_may_last_longer_than_an_action() {
                 "the API server on cp-2 is not ready: ",
                 RefusalCode::ApiServerUnready,
             ),
-            false => ("checking whether a step outside", RefusalCode::PlanChanged),
+            false => (
+                "cp-2 to reach this state by itself: ",
+                RefusalCode::PlanChanged,
+            ),
         };
         assert!(reasons[0].starts_with(reason), "{reasons:?}");
+        assert_eq!(BTreeSet::from_iter(&reasons).len(), reasons.len());
         if !completes && missing_s == 0 {
             assert!(
                 matches!(&verdict, Verdict::Refused { refusals } if refusals[0].code() == code),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Goal, Intent, MemberId, Missing, NodeName, Observation, Seen,
-    derived::quorum::Quorum,
+    derived::quorum::{Quorum, needed},
     observation::{Member, Power, Sightings},
 };
 
@@ -280,6 +280,23 @@ pub fn host_of(seen: &Observation, id: MemberId, member: &Member) -> Option<Node
         .or_else(|| nodes().find(has_address))
         .or_else(|| nodes().find(named))
         .cloned()
+}
+
+/// The hosts of voters that have lost their data, if too few others are left for a quorum. The voters are those that a running member last knew.
+pub(crate) fn emptied_majority(seen: &Observation) -> Option<Vec<NodeName>> {
+    let views = seen.etcd.values();
+    let views = views.filter_map(|view| view.get().ok()?.as_ref());
+    let newest = views.max_by_key(|view| view.raft_index)?;
+    let voters = || newest.members.iter().filter(|(_, one)| !one.learner);
+    let has_no_data = |node: &NodeName| {
+        let data = seen.host(node).and_then(|facts| facts.etcd_data.get());
+        data.is_ok_and(|data| !data.wal)
+    };
+    let hosts = voters().filter_map(|(id, member)| host_of(seen, *id, member));
+    let mut emptied = Vec::from_iter(hosts.filter(has_no_data));
+    emptied.sort();
+    let count = voters().count();
+    (!emptied.is_empty() && count - emptied.len() < needed(count)).then_some(emptied)
 }
 
 /// The member of that control-plane node. It is matched by the peer address from the file, or from the list of machines that left the file. If no

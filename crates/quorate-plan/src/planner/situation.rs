@@ -11,7 +11,7 @@ use crate::{
         adopted::Adopted,
         settings::{API_SERVER, ByHand},
     },
-    derived::{encryption, next_boot, quorum::Quorum},
+    derived::{encryption, health, next_boot, quorum::Quorum},
     guard::EARLIER_VOLUME,
     kubeadm::ClusterSettings,
     observation::{Bootstrap, FileKind, HostFacts, MachineKind, VolumeContent},
@@ -308,7 +308,7 @@ pub(super) fn voters(
         // During a bootstrap etcd may not respond yet.
         (Some(_), Ok(None) | Err(_)) => return Ok(BTreeSet::new()),
         (None, Ok(None)) => return Err(not_empty(spec, seen)?),
-        (None, Err(missing)) => return Err(missing.into()),
+        (None, Err(missing)) => return Err(with_cause(missing, seen).into()),
     };
     let mut voters = BTreeSet::new();
     let mut unnamed = BTreeSet::new();
@@ -337,6 +337,18 @@ pub(super) fn voters(
     } else {
         Err(Refusal::WrongClusterFile { names: unnamed })
     }
+}
+
+/// Says so if a missing quorum cannot return.
+fn with_cause(missing: Missing, seen: &Observation) -> Missing {
+    let Some(emptied) = health::emptied_majority(seen) else {
+        return missing;
+    };
+    let names = Vec::from_iter(emptied.iter().map(NodeName::as_str)).join(", ");
+    let why = format!(
+        "etcd's data is gone on {names}, and the other members are too few: `quorate recover` rebuilds the cluster from their data"
+    );
+    Missing::no_answer(missing.what, why)
 }
 
 /// Whether the host has an etcd disk from an earlier installation that was not reused yet: it may contain the last copy of a cluster.

@@ -130,6 +130,11 @@ impl Missing {
         }
     }
 
+    /// Whether the observer found no route to it.
+    pub fn has_no_route(&self) -> bool {
+        matches!(&self.why, Why::NotYet { detail } if detail.contains("no route to it"))
+    }
+
     /// The response of `what` could not be understood.
     pub fn unreadable(what: impl Into<String>, detail: impl Into<String>) -> Self {
         Self {

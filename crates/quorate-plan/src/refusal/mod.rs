@@ -72,6 +72,11 @@ impl Refusal {
         self.code().persistence() == Persistence::Transient
     }
 
+    /// Whether it only ends when a person changes the cluster or its file.
+    pub fn is_lasting(&self) -> bool {
+        self.code().persistence() == Persistence::Lasts
+    }
+
     /// Whether waiting cannot resolve it.
     pub fn is_permanent(&self) -> bool {
         self.code().persistence() == Persistence::Permanent

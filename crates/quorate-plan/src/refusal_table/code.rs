@@ -12,6 +12,8 @@ pub enum Persistence {
     Transient,
     /// It may resolve while the cluster settles after a change.
     Settles,
+    /// Only a person can remove its cause, which is in the cluster or its file.
+    Lasts,
     /// Its cause is another operator, or is in files and programs.
     Permanent,
 }

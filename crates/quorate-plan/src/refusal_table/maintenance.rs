@@ -43,7 +43,7 @@ macro_rules! maintenance_refusals {
     } => "the API server of {node} could not read what {writer} stores: {what}";
 
     /// Quorate may not change the encryption configuration of a node.
-    EncryptionNotManaged = "encryption-not-managed"; Settles {
+    EncryptionNotManaged = "encryption-not-managed"; Lasts {
         /// The node.
         node: NodeName,
         /// Why not, and what to do.
@@ -103,7 +103,7 @@ macro_rules! maintenance_refusals {
     } => "{node} would not start again: {}; `quorate status` names the remedy", list(faults);
 
     /// Someone has changed files of a host, and that has broken something, or the plan has to change them too.
-    FileEdited = "file-edited", accepted; Settles {
+    FileEdited = "file-edited", accepted; Lasts {
         /// The host.
         node: NodeName,
         /// Why they cannot stay.
@@ -159,7 +159,7 @@ macro_rules! maintenance_refusals {
     } => "the upgrade to {version} is unfinished: run `quorate upgrade` with that version in the cluster file";
 
     /// The pod network is not known to support a version of Kubernetes.
-    PodNetworkUntested = "pod-network-untested", accepted; Settles {
+    PodNetworkUntested = "pod-network-untested", accepted; Lasts {
         /// The first control-plane node.
         node: NodeName,
         /// The images of the pod network.
@@ -169,7 +169,7 @@ macro_rules! maintenance_refusals {
     } => "the pod network on {node} ({network}) is not known to support Kubernetes {version}: upgrade it first";
 
     /// The hosts are empty, and the cluster file has a setting that is only for existing clusters.
-    NotCreatable = "not-creatable"; Settles {
+    NotCreatable = "not-creatable"; Lasts {
         /// What a new cluster needs.
         reason: String,
     } => "the hosts have no cluster, and a new one needs {reason}";
@@ -185,7 +185,7 @@ macro_rules! maintenance_refusals {
     } => "`{command}` depends on the version of Kubernetes, and {version} is newer than {known}, the last one that this Quorate knows: update Quorate";
 
     /// A step needs containerd, and the node has another container runtime.
-    OtherRuntime = "other-runtime"; Settles {
+    OtherRuntime = "other-runtime"; Lasts {
         /// The node.
         node: NodeName,
         /// The socket of its runtime.

@@ -54,7 +54,7 @@ macro_rules! refusal_table {
         list(peer_urls), command.as_deref().unwrap_or(REPAIR);
 
     /// etcd raises an alarm.
-    AlarmRaised = "alarm-raised"; Settles {
+    AlarmRaised = "alarm-raised"; Lasts {
         /// `NOSPACE` or `CORRUPT`.
         alarm: String,
         /// The member that the alarm is for. 0: etcd does not report which.
@@ -93,7 +93,7 @@ macro_rules! refusal_table {
     } => "{node} belongs to {mark}, expected {expected}";
 
     /// The host has another certificate authority than the control-plane nodes.
-    ForeignAuthority = "foreign-authority"; Settles {
+    ForeignAuthority = "foreign-authority"; Lasts {
         /// The host.
         node: NodeName,
         /// The node that it was compared with.
@@ -219,7 +219,7 @@ macro_rules! refusal_table {
         list(answered);
 
     /// The host was an etcd member, and its etcd data is gone.
-    DataLost = "data-lost"; Settles {
+    DataLost = "data-lost"; Lasts {
         /// The host.
         node: NodeName,
         /// The ID that its member had.
@@ -243,7 +243,7 @@ macro_rules! refusal_table {
     } => "the bundle contains Kubernetes {bundle}, the cluster file wants {wanted}";
 
     /// A setting of the running cluster differs from the cluster file, and no command can change it yet.
-    Unchangeable = "unchangeable"; Settles {
+    Unchangeable = "unchangeable"; Lasts {
         /// The setting, such as `controlPlaneEndpoint`.
         what: String,
         /// Its value in the cluster.
@@ -256,7 +256,7 @@ macro_rules! refusal_table {
         if what == "kubernetesVersion" && Version::parse(wanted) > Version::parse(is) { ": only `quorate upgrade` changes it" } else { "" };
 
     /// None of the control-plane nodes in the cluster file is a member of the cluster, which has other members.
-    WrongClusterFile = "unnamed" as "wrong-cluster-file"; Settles {
+    WrongClusterFile = "unnamed" as "wrong-cluster-file"; Lasts {
         /// Names of the hosts or members that were found.
         names: BTreeSet<String>,
     } =>
@@ -349,7 +349,7 @@ macro_rules! refusal_table {
         "etcd on {node}, which remains a member, is {behind} log entries behind, {allowed} are allowed";
 
     /// The database of a remaining member is close to its quota. At the quota etcd rejects all writes.
-    NearQuota = "near-quota", accepted; Settles {
+    NearQuota = "near-quota", accepted; Lasts {
         /// The member's host.
         node: NodeName,
         /// Size of the database in bytes.
@@ -398,7 +398,7 @@ macro_rules! refusal_table {
     } => "{component} {version} on {node}: {why}";
 
     /// The cluster would end with an even number of voters. It would tolerate no more failures than with one voter less.
-    EvenVoters = "even-voters"; Settles {
+    EvenVoters = "even-voters"; Lasts {
         /// Number of voters that it would end with.
         voters: usize,
         /// How to get an odd number instead.
@@ -417,7 +417,7 @@ macro_rules! refusal_table {
         "{change} leaves two voters, which tolerate no failure, and the next step is not ready: {lacks}";
 
     /// The cluster file still names the node that is to be removed.
-    StillWanted = "still-wanted"; Settles {
+    StillWanted = "still-wanted"; Lasts {
         /// The node.
         node: NodeName,
         /// The edit that removes the node from the file.
@@ -425,7 +425,7 @@ macro_rules! refusal_table {
     } => "the cluster file still names {node}: {edit}";
 
     /// The cluster file does not name the node that is to join.
-    NotWanted = "not-wanted"; Settles {
+    NotWanted = "not-wanted"; Lasts {
         /// The node.
         node: NodeName,
         /// The edit that adds the node to the file.
@@ -492,7 +492,7 @@ macro_rules! refusal_table {
     } => "objects in the cluster still contain the old address:{}", lines(stored);
 
     /// The cluster has something that Quorate was not tested with, so it is unknown whether it will keep working.
-    Unproven = "unproven", accepted; Settles {
+    Unproven = "unproven", accepted; Lasts {
         /// The existing control-plane node.
         node: NodeName,
         /// What was not tested.
@@ -500,7 +500,7 @@ macro_rules! refusal_table {
     } => "this was not tested, so it may stop working:{}", lines(unknowns);
 
     /// A joining node needs images that it cannot pull, and that cannot be copied from another node.
-    ImageUnavailable = "image-unavailable", accepted; Settles {
+    ImageUnavailable = "image-unavailable", accepted; Lasts {
         /// The joining node.
         node: NodeName,
         /// The images, each with the reason why the pull would fail.
@@ -519,7 +519,7 @@ macro_rules! refusal_table {
         "{node} cannot be switched to the endpoint: {seen}; if you accept this, it is skipped, and a later `quorate convert` switches it";
 
     /// More than one control-plane node votes, so the conversion cannot be rolled back. `remove` can remove nodes one by one.
-    CannotRollBack = "past-return" as "cannot-roll-back"; Settles {
+    CannotRollBack = "past-return" as "cannot-roll-back"; Lasts {
         /// Number of voters.
         voters: usize,
     } =>

@@ -497,6 +497,19 @@ mod tests {
     }
 
     #[test]
+    fn planning_recognises_a_host_without_a_route() {
+        for (cause, has_no_route) in [
+            ("No route to host", true),
+            ("Network is unreachable", true),
+            ("Connection timed out", false),
+        ] {
+            let failure = SshFailure::of(Some(255), cause, "admin", &[]);
+            let missing = quorate_plan::Missing::not_yet("host cp-1", failure.to_string());
+            assert_eq!(missing.has_no_route(), has_no_route, "{failure}");
+        }
+    }
+
+    #[test]
     fn a_changed_key_says_that_nothing_was_sent() {
         let failure = SshFailure::HostKeyChanged {
             known_hosts: vec!["/c/known_hosts".into()],

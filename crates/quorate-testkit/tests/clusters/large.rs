@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_exec::{Hosts as _, check_images, consider, fence, observe, relayed};
+use quorate_exec::{Hosts as _, Purpose, check_images, consider, fence, observe, relayed};
 use quorate_plan::{
     Claim, Goal, HostState, Intent, Observation, Request, Seen, Spec,
     assessment::{Health, assess},
@@ -202,7 +202,7 @@ async fn five_hundred_hosts_get_a_replacement_and_the_rounds_of_a_playbook() {
     wanted.spec = large(496);
     shared.change(|world| world.know(&wanted.spec));
     let (seams, _handle) = shared.operator(operator(3), Script::none());
-    let (seen, planning) = consider(&seams, &wanted, &mut |_, _| {}).await;
+    let (seen, planning) = consider(&seams, &wanted, Purpose::Run, &mut |_, _| {}).await;
     let held = fence::take(&seams.hosts, &seen, &wanted, &planning.plan, &operator(3))
         .await
         .unwrap();

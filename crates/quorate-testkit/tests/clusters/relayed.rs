@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, num::NonZeroUsize};
 
 use quorate_exec::{
-    Environment, Hosts as _, consider, fence,
+    Environment, Hosts as _, Purpose, consider, fence,
     fence::HeldLock,
     relayed::{self, Round},
 };
@@ -55,7 +55,7 @@ fn behind_a_shared_address() -> Cluster {
 }
 
 async fn taken(seams: &Seam, intent: &Intent, operator: &Operator) -> HeldLock {
-    let (seen, planning) = consider(seams, intent, &mut |_, _| {}).await;
+    let (seen, planning) = consider(seams, intent, Purpose::Run, &mut |_, _| {}).await;
     assert_eq!(planning.refused, []);
     fence::take(&seams.hosts, &seen, intent, &planning.plan, operator)
         .await

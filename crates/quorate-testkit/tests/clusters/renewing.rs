@@ -5,7 +5,7 @@ use std::{
     collections::BTreeSet,
 };
 
-use quorate_exec::{StopSignal, consider, fence, relayed, run};
+use quorate_exec::{Purpose, StopSignal, consider, fence, relayed, run};
 use quorate_plan::{
     Change, Goal, Intent, NodeName, Plan, derived::quorum::needed, plan::lint::lint,
     protocol::event::Verdict,
@@ -111,7 +111,7 @@ async fn rounds_of_a_play_interrupt_one_control_plane_node_at_a_time() {
     };
     let (shared, intent) = grown(cluster).await;
     let (seams, _handle) = shared.operator(operator(2), Script::none());
-    let (seen, planning) = consider(&seams, &intent, &mut |_, _| {}).await;
+    let (seen, planning) = consider(&seams, &intent, Purpose::Run, &mut |_, _| {}).await;
     let held = fence::take(&seams.hosts, &seen, &intent, &planning.plan, &operator(2))
         .await
         .unwrap();

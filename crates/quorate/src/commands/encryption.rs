@@ -118,7 +118,7 @@ pub(super) async fn change(
     }
     let goal = Goal::encrypt(&now(reach), takes_over, spec, &seen);
     let intent = Intent { goal, ..intent };
-    let planned = operation::plan(&intent, &world, console).await?;
+    let planned = operation::plan(&intent, &world, verb.plan_only, console).await?;
     if verb.plan_only {
         return plan::show(cluster, &intent, &planned, None, &verb.how, console, reach).await;
     }

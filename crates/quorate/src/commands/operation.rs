@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_base::escape;
 use quorate_exec::{
-    Environment, Hosts, Infra, JournalError, StopSignal, check, fence, observe,
+    Environment, Hosts, Infra, JournalError, Purpose, StopSignal, check, fence, observe,
     operation::{Ending, Frontend, Planned, Ran, dns_follow_up, dns_spread, operate},
     settle,
 };
@@ -40,16 +40,17 @@ const DNS_ON_ONE_NODE: &str =
 const OLD_CA_REMAINS: &str = "kubeconfigs outside the nodes, and pods that started before now, keep the earlier CA: before it expires, run \
     `quorate kubeconfig --force` and restart the pods that use the API. Then take a backup";
 
-/// Observes the cluster and plans, and shows which hosts it waits for.
+/// Observes the cluster and plans, and shows which hosts it waits for. A plan that `is_not_run` waits less.
 ///
 /// # Errors
 /// When the operator interrupts it.
 pub(super) async fn plan<H: Hosts, I: Infra>(
     intent: &Intent,
     world: &Environment<H, I>,
+    is_not_run: bool,
     console: &mut Console,
 ) -> Result<Planned, Failure> {
-    plan_for(None, intent, world, console).await
+    plan_for(None, intent, world, is_not_run, console).await
 }
 
 /// Like [`plan`], for a cluster that may be `new` to this operator: the first wait also says what that may need.
@@ -57,6 +58,7 @@ pub(super) async fn plan_for<H: Hosts, I: Infra>(
     mut new: Option<&ClusterFile>,
     intent: &Intent,
     world: &Environment<H, I>,
+    is_not_run: bool,
     console: &mut Console,
 ) -> Result<Planned, Failure> {
     let interrupts = console.interrupts()?;
@@ -69,7 +71,11 @@ pub(super) async fn plan_for<H: Hosts, I: Infra>(
             cluster.hint_at_keys(console);
         }
     };
-    let planned = Planned::new(world, intent, &mut report);
+    let purpose = match is_not_run {
+        true => Purpose::Preview,
+        false => Purpose::Run,
+    };
+    let planned = Planned::new(world, intent, purpose, &mut report);
     interrupts.interruptible(planned).await
 }
 

@@ -302,7 +302,7 @@ async fn operate(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     let world = reach.world(cluster, intent).await?;
-    let planned = operation::plan(intent, &world, console).await?;
+    let planned = operation::plan(intent, &world, verb.plan_only, console).await?;
     if verb.plan_only {
         return super::plan::show(cluster, intent, &planned, route, &verb.how, console, reach)
             .await;

@@ -76,7 +76,7 @@ pub(super) async fn run<H: Hosts, I: Infra>(
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
-    let planned = operation::plan(intent, world, console).await?;
+    let planned = operation::plan(intent, world, arguments.plan_only, console).await?;
     for note in adoption::labels_and_taints(intent, &planned.seen) {
         console.warn(note.what);
     }

@@ -16,7 +16,7 @@ use crate::console::{Console, Paint, Style, Voice};
 /// How often animated lines are drawn.
 const TICK: Duration = Duration::from_millis(120);
 
-/// Without animation, a running step prints its progress at most this often.
+/// Without animation, a running step prints its progress at most this often, and only if that has changed.
 const NEWS_EVERY: Duration = Duration::from_secs(10);
 
 /// Prints the events of a run.
@@ -25,8 +25,8 @@ pub struct Progress {
     moving: Option<MultiProgress>,
     voice: Voice,
     active: BTreeMap<String, ProgressBar>,
-    /// When each running step started or last printed its progress.
-    news: BTreeMap<String, Instant>,
+    /// When each running step started or last printed its progress, and that line.
+    news: BTreeMap<String, (Instant, String)>,
     paint: Paint,
     stages: usize,
     since: Instant,
@@ -145,15 +145,16 @@ impl Progress {
     }
 
     fn news(&mut self, step: &Step, line: &str) {
-        let last = self.news.entry(key(step)).or_insert_with(Instant::now);
-        if last.elapsed() >= NEWS_EVERY {
-            *last = Instant::now();
+        let last = self.news.entry(key(step));
+        let (at, printed) = last.or_insert_with(|| (Instant::now(), String::new()));
+        if at.elapsed() >= NEWS_EVERY && printed != line {
+            (*at, *printed) = (Instant::now(), line.to_owned());
             self.say(&format!("    {}: {line}", where_of(step)));
         }
     }
 
     fn started(&mut self, step: &Step) {
-        self.news.insert(key(step), Instant::now());
+        self.news.insert(key(step), (Instant::now(), String::new()));
         let Some(moving) = &self.moving else { return };
         let style = ProgressStyle::with_template("  {spinner} {prefix}: {wide_msg} {elapsed:>4}")
             .expect("the template is right")

@@ -28,7 +28,8 @@ pub(in crate::commands) async fn plan<H: Hosts, I: Infra>(
     console: &mut Console,
 ) -> Result<Planned, Failure> {
     loop {
-        let planned = operation::plan_for(Some(cluster), intent, world, console).await?;
+        let planned =
+            operation::plan_for(Some(cluster), intent, world, is_not_run, console).await?;
         let gets_default = intent.spec.backups.is_none() && is_due(cluster, intent, &planned.seen);
         if gets_default {
             cluster.spec.backups = Some(BackupSchedule::default());
