@@ -27,7 +27,10 @@ use crate::{
         image_records::{Condition, Record, Records},
         image_store::Store,
     },
-    system::{command::Command, durable, shown},
+    system::{
+        command::{Command, CommandError},
+        durable, shown,
+    },
 };
 use blobs::Blobs;
 use layers::{Evidence, Verified};
@@ -250,11 +253,17 @@ async fn import(work: &Work<'_>, bundle: &str, image: &str) -> Result<(), Action
     })?;
     let path = archive.under(&folder);
     in_thread(move || archive.check(&folder, &mut std::io::sink())).await?;
-    let import = Command::new("ctr", work.patience)
-        .args(["--namespace", "k8s.io", "images", "import"])
-        .args(import_options(work).await?)
-        .arg(path);
-    work.tools.run(import).await?;
+    let options = import_options(work).await?;
+    let import = || {
+        let import =
+            Command::new("ctr", work.patience).args(["--namespace", "k8s.io", "images", "import"]);
+        work.tools.run(import.args(&options).arg(&path))
+    };
+    match import().await {
+        // `ctr` does not lease a lower layer that it finds unpacked, so containerd may collect it meanwhile. The next import unpacks it again.
+        Err(CommandError::Ended { said, .. }) if said.contains("parent snapshot") => import().await,
+        ended => ended,
+    }?;
     work.progress.say(format!("imported {image}"));
     Ok(())
 }
