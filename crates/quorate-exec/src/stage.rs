@@ -313,14 +313,18 @@ impl<H: Hosts, I: Infra> RunningStage<'_, '_, H, I> {
                     // before and after an election, they report two leaders, and the followers of one of them do not count as healthy.
                     silent = None;
                     let since = *unsure.get_or_insert_with(Instant::now);
-                    let passes = matches!(
-                        refusal.code(),
-                        RefusalCode::Missing | RefusalCode::WouldLoseQuorum
-                    );
                     if refusal.code() == RefusalCode::Missing {
                         overload.note(self.observed.borrow_mut().now(), began.elapsed());
                     }
-                    if !passes || since.elapsed() >= overload.patience(pace::SETTLING_MAX) {
+                    let limit = match refusal.code() {
+                        RefusalCode::Missing | RefusalCode::WouldLoseQuorum => {
+                            overload.patience(pace::SETTLING_MAX)
+                        }
+                        // The leader's host needs two observations in this session to notice that an open stream is silent.
+                        RefusalCode::NotProvenDead => pace::FIRST_LOOK_MAX,
+                        _ => Duration::ZERO,
+                    };
+                    if since.elapsed() >= limit {
                         return Err(Failure::Refused(*refusal));
                     }
                     refusal.to_string()

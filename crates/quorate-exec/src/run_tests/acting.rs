@@ -1,5 +1,7 @@
 //! Which steps run in which order, and how a run handles hosts that are busy, unresponsive or fail.
 
+use quorate_plan::derived::health::{Account, Accounts};
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -443,4 +445,33 @@ async fn observing_asks_only_machines_that_can_answer() {
         "host cp-2, whose machine is switched off, was not checked"
     );
     assert!(seen.host(&node("cp-3")).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_gets_time_to_see_for_itself_that_a_member_is_silent() {
+    for (refuses_s, is_done, seconds) in [(6, true, 6..10), (600, false, 15..18)] {
+        let (fake, begun) = (Fake::default(), Instant::now());
+        *fake.fault.borrow_mut() = Some(Box::new(move |_, node, _, _| {
+            let accounts = Accounts {
+                host: Account::Gone("it does not respond".into()),
+                peers: Account::Alive("the leader is in contact with it".into()),
+                kubelet: Account::Gone("its lease is old".into()),
+                silent: Duration::from_secs(98),
+            };
+            let refusal = Refusal::NotProvenDead {
+                node: "cp-3".parse().unwrap(),
+                member: MemberId(3),
+                accounts: Box::new(accounts),
+            };
+            (begun.elapsed().as_secs() < refuses_s).then(|| HostError::Refused {
+                node: node.clone(),
+                refusal: Box::new(refusal),
+            })
+        }));
+        let whole = plan_of(vec![stage("A", vec![step("cp-1", "a")])]);
+        let (verdict, _) = run_on(&fake, whole).await;
+        assert_eq!(verdict == Verdict::Done, is_done, "{verdict:?}");
+        let took_s = begun.elapsed().as_secs();
+        assert!(seconds.contains(&took_s), "{took_s} s");
+    }
 }
