@@ -186,6 +186,10 @@ fn owners_settings(approved: &Plan) -> Option<(&ClusterSettings, &Adopted)> {
 pub(super) fn existed(world: &mut World, earlier: &Intent, approved: &Plan) -> Result<(), String> {
     let owners = owners_settings(approved);
     world.others_with_endpoint(owners.map(|(_, adopted)| adopted));
+    // Only a cluster that Quorate creates gets a monitor by default.
+    for node in Vec::from_iter(world.machines.keys().cloned()) {
+        world.machine_mut(&node).disk.maintenance.monitor = None;
+    }
     learn(world, approved);
     match takes_over(approved) {
         true => Ok(()),
