@@ -238,6 +238,14 @@ pub(super) fn learn(world: &mut World, approved: &Plan) {
     let Some((settings, adopted)) = owners_settings(approved) else {
         return;
     };
+    for step in approved.steps() {
+        if let (Ensure::Host(HostState::Components(own)), Place::Host(node)) =
+            (&step.ensure, &step.on)
+            && world.machines.contains_key(node)
+        {
+            world.machine_mut(node).hardware.kind = own.runtime.kind;
+        }
+    }
     let images = inherited_images(approved);
     let machines = world
         .machines

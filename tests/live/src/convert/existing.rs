@@ -196,8 +196,8 @@ pub fn run(stage: &mut Stage) -> Result<()> {
         "its new node has the settings of the backup",
         hosts.holds("cp-5", flag),
     );
-    settings::hold(stage, hosts, ["cp-2", "cp-4", "cp-5"])?;
 
+    // This also gives that node the settings of the file.
     settings::write_proxy_mode(&file)?;
     let tune = ["tune", "--yes", "-f", &file];
     // The model does not know a restored cluster.
