@@ -53,7 +53,7 @@ async fn get(dial: Dial, address: SocketAddr, path: &str) -> Result<Answer, Stri
     answer.map_err(|error| match &error {
         HttpError::Unreachable { source, .. } => line(source),
         HttpError::Broken { source, .. } => line(source),
-        HttpError::Deadline { .. } => format!("no answer within {} s", patience().as_secs()),
+        HttpError::Deadline { .. } => format!("no answer within {} s", patience().as_secs_f32()),
         _ => line(&error),
     })
 }

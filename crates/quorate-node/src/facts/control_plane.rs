@@ -10,6 +10,20 @@ use quorate_plan::{
 use super::{SessionCache, api, compatibility, etcd, metrics, overload, seen};
 use crate::system::paths::Paths;
 
+/// Whether the member was known to lack a leader, and still does. The first observation without one takes the usual time, which is enough for an
+/// election.
+pub(super) async fn stays_leaderless(
+    with_etcd: &Seen<BTreeMap<String, Manifest>>,
+    session_cache: &SessionCache,
+) -> bool {
+    match with_etcd.get() {
+        Ok(manifests) if session_cache.lacked_leader.load(Ordering::Relaxed) => {
+            metrics::lacks_leader(manifests).await
+        }
+        Ok(_) | Err(_) => false,
+    }
+}
+
 /// The member's state, whether it answers no client because it has no leader, and the API's state.
 pub(super) async fn look(
     paths: &Paths,
@@ -17,18 +31,12 @@ pub(super) async fn look(
     [with_etcd, with_api]: [&Seen<BTreeMap<String, Manifest>>; 2],
     session_cache: &SessionCache,
     reads_objects: bool,
+    stays_leaderless: bool,
 ) -> (Seen<Option<EtcdView>>, bool, Seen<Option<ApiView>>) {
     let began = Instant::now();
     let own_etcd = etcd::client(paths, with_etcd);
     let connected = own_etcd.as_ref().ok().and_then(Option::as_ref);
     let converts = look.conversion.is_some();
-    // The first observation without a leader takes the usual time, which is enough for an election.
-    let stays_leaderless = match with_etcd.get() {
-        Ok(manifests) if session_cache.lacked_leader.load(Ordering::Relaxed) => {
-            metrics::lacks_leader(manifests).await
-        }
-        Ok(_) | Err(_) => false,
-    };
     let both = async {
         tokio::join!(
             Box::pin(etcd::look(&own_etcd, with_etcd, session_cache)),

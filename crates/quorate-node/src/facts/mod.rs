@@ -203,6 +203,10 @@ async fn collect(
     let manifest_faults = manifests::faults(&pods);
     let with_etcd = manifests::known(&pods, &["etcd"]);
     let with_api = manifests::known(&pods, &["kube-apiserver"]);
+    let stays_leaderless =
+        Box::pin(control_plane::stays_leaderless(&with_etcd, session_cache)).await;
+    // A controller that starts without an API listens, and does not respond.
+    let static_pods = Box::pin(static_pods::look(paths, &tools, &manifests));
     let (
         files,
         etcd_volume,
@@ -237,7 +241,8 @@ async fn collect(
             look,
             [&with_etcd, &with_api],
             session_cache,
-            reads_objects
+            reads_objects,
+            stays_leaderless
         )),
         balancer::look(paths),
         Box::pin(conversion::look(
@@ -249,7 +254,7 @@ async fn collect(
         )),
         old_address::look(paths, &tools),
         blocking(shared_address::WHAT, paths, shared_address::look),
-        Box::pin(static_pods::look(paths, &tools, &manifests)),
+        overload::without_leader(stays_leaderless, static_pods),
         etcd_data::look(paths, &with_etcd),
         etcd_data::free_bytes(paths, &with_etcd),
         blocking("mounts below the kubelet's folder", paths, held::look),

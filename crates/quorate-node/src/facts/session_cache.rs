@@ -6,7 +6,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -56,6 +59,11 @@ struct Counters {
 }
 
 impl SessionCache {
+    /// Lets the next observation check first whether the member still lacks a leader, as the operator's observations have found.
+    pub(crate) fn expect_no_leader(&self) {
+        self.lacked_leader.store(true, Ordering::Relaxed);
+    }
+
     /// The members that respond to this one, which is the leader in `term`. `None` for `term`: it is not the leader, and followers do not exchange
     /// data with each other. The first observation can only use the streams.
     pub(super) fn active(

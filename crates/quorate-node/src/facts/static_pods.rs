@@ -152,7 +152,7 @@ async fn of(paths: &Paths, tools: &Tools, name: &'static str, probe: Probe) -> S
             match timeout(patience(), TcpStream::connect(address)).await {
                 Ok(Ok(_)) => return StaticPod::Running,
                 Ok(Err(err)) => format!("{address}: {err}"),
-                Err(_) => format!("{address}: no answer within {} s", patience().as_secs()),
+                Err(_) => format!("{address}: no answer within {} s", patience().as_secs_f32()),
             }
         }
         Probe::Healthz(Err(error)) => return StaticPod::Failing { error },

@@ -22,7 +22,7 @@ const EXTENSION: Duration = Duration::from_secs(4);
 /// How long the longer limits apply after a slow observation.
 const LASTS: Duration = Duration::from_secs(60);
 
-/// Time limit for a member without a leader, and for its API server. What needs no quorum takes them milliseconds, and the rest never ends.
+/// Time limit for a member without a leader, and for the components that depend on it. What needs no quorum takes them milliseconds, and the rest never ends.
 const WITHOUT_LEADER: Duration = Duration::from_millis(150);
 
 tokio::task_local! {

@@ -13,7 +13,7 @@ use std::{
 
 use quorate_base::timeouts::scaled;
 use quorate_plan::{
-    Claim, Fence, HostState, NodeName, Refusal, Request, Seen, Spec, admit,
+    Claim, Fence, Goal, HostState, NodeName, Refusal, Request, Seen, Spec, admit,
     control_plane::certificates::Reply,
     drill::{DrillCall, DrillReply, Injection},
     kubeadm::Peer,
@@ -377,6 +377,9 @@ impl Session {
             etcd_device: etcd_device(&request.ensure, &claim.intent.spec, &node),
             conversion,
         };
+        if matches!(&claim.intent.goal, Goal::Restore { restore, .. } if restore.recovers) {
+            self.session_cache.expect_no_leader();
+        }
         let report = self.own_report(&look).await;
         check_host(request.ensure.profile().host, &node, &report)?;
         let mut seen = request.peer_observations.clone();
