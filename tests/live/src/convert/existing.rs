@@ -40,7 +40,7 @@ pub fn adopted(stage: &mut Stage) -> Result<(Foreign, String)> {
     let names = Names {
         control_plane_node: (FIRST_NODE, 11),
         workers: vec![("cp-2", 12), ("cp-3", 13), ("w-1", 101)],
-        empty: vec![("cp-4", 14), ("cp-5", 15), (LB, 201)],
+        empty: vec![("cp-4", 14), ("cp-5", 15), ("cp-6", 16), (LB, 201)],
     };
     let shape = Shape {
         endpoint: Some(ENDPOINT),
@@ -160,16 +160,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     settings::hold(stage, hosts, ["cp-2", "cp-3", "cp-4"])?;
 
     // The backup still has the first node, and none of the settings. One more host is new, and gets settings and images without a running API.
-    hosts.power_off("cp-3")?;
-    let entry = |host: &str| -> Result<String> {
-        Ok(format!("name: {host}, address: {}", hosts.address(host)?))
-    };
-    fs::write(
-        &file,
-        fs::read_to_string(&file)?.replace(&entry("cp-3")?, &entry("cp-5")?),
-    )?;
-    pinned(stage, hosts, &file, &["cp-5"])?;
-    resolves(hosts, &["cp-5"])?;
+    exchange(stage, hosts, &file, "cp-3", "cp-5")?;
     forward_to(hosts, &["cp-2", "cp-4", "cp-5"])?;
     let command = ["restore", &backup, "--yes", "-f", &file];
     let refused = stage.quorate(&command)?;
@@ -203,9 +194,39 @@ pub fn run(stage: &mut Stage) -> Result<()> {
     // The model does not know a restored cluster.
     stage.tell(NAME, Happened::ByHand);
     stage.succeed(&tune)?;
+    settings::hold(stage, hosts, ["cp-2", "cp-4", "cp-5"])?;
     settings::has_proxy_mode(stage, hosts, &["cp-2", "cp-4", "cp-5", "w-1"], "ip");
     has_nothing_to_do(stage, &tune)?;
+
+    restores_the_settings(stage, hosts, &file)?;
     repairs_and_removes(stage, hosts, &file)
+}
+
+/// A backup that has the settings gives them to a new host, without `tune`.
+fn restores_the_settings(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()> {
+    let backup = restore::create(stage, file)?;
+    exchange(stage, hosts, file, "cp-5", "cp-6")?;
+    let nodes = ["cp-2", "cp-4", "cp-6"];
+    forward_to(hosts, &nodes)?;
+    let accepted = ["--accept", "not-proven-off=cp-5"];
+    // The model does not know a restored cluster.
+    stage.tell(NAME, Happened::ByHand);
+    stage.succeed(&[&["restore", &backup, "--yes", "-f", file][..], &accepted].concat())?;
+    settings::hold(stage, hosts, nodes)?;
+    settings::has_proxy_mode(stage, hosts, &["cp-2", "cp-4", "cp-6", "w-1"], "ip");
+    has_nothing_to_do(stage, &["tune", "--yes", "-f", file])
+}
+
+/// Powers a control-plane node off, and puts an empty host into its place in the cluster file.
+fn exchange(stage: &mut Stage, hosts: &Bare, file: &str, lost: &str, new: &str) -> Result<()> {
+    hosts.power_off(lost)?;
+    let entry = |host: &str| -> Result<String> {
+        Ok(format!("name: {host}, address: {}", hosts.address(host)?))
+    };
+    let text = fs::read_to_string(file)?.replace(&entry(lost)?, &entry(new)?);
+    fs::write(file, text)?;
+    pinned(stage, hosts, file, &[new])?;
+    resolves(hosts, &[new])
 }
 
 /// `lint` finds the control-plane nodes of a Terraform plan by their addresses, although they have no tags of Quorate.
@@ -259,7 +280,7 @@ fn repairs_and_removes(stage: &mut Stage, hosts: &Bare, file: &str) -> Result<()
     stage.check_eq(
         "the worker's Node is gone",
         &hosts.run("cp-2", nodes)?.trim(),
-        &"cp-2 cp-4 cp-5",
+        &"cp-2 cp-4 cp-6",
     );
     healthy(stage, file, Duration::from_secs(120))
 }
