@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_plan::{Permit, state};
 use zeroize::Zeroizing;
 
-use super::{Act, TOOL_WITHIN, Work, authority, kubelet};
+use super::{Act, TOOL_WITHIN, Work, authority, kubelet, kubelet_exits};
 use crate::{
     error::ActionError,
     facts::{
@@ -102,14 +102,14 @@ async fn request(work: &Work<'_>, server: &str) -> Result<(), ActionError> {
     durable::write(&paths.at(BOOTSTRAP_KUBECONFIG), text.as_bytes(), 0o600)?;
     archive_old(work)?;
     kubelet::start(work).await?;
-    work.wait("the kubelet's new certificate", || async {
+    let issued = work.wait("the kubelet's new certificate", || async {
         let found = facts::kubeconfig_certificate(paths, "kubelet.conf")
             .map_err(|error| shown::chain(&error))?;
         found
             .map(drop)
             .ok_or_else(|| "it has none yet: see `kubectl get csr`".to_owned())
-    })
-    .await?;
+    });
+    kubelet_exits::unless_they_last(work.tools, || async { true }, issued).await?;
     Ok(durable::remove(&paths.at(BOOTSTRAP_KUBECONFIG))?)
 }
 

@@ -48,6 +48,7 @@ mod kube_vip;
 mod kubeconfigs;
 mod kubelet;
 mod kubelet_credentials;
+mod kubelet_exits;
 pub(crate) mod kubelet_serving;
 mod leader_moved;
 mod learner;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_etcd::AlarmKind;
 use quorate_plan::{Permit, state};
 
-use super::{ANSWER_WITHIN, Act, Work, serving::with_logs};
+use super::{ANSWER_WITHIN, Act, Work, kubelet_exits, serving::with_logs};
 use crate::{error::ActionError, kubernetes::clients, system::shown};
 
 const STARTS_WITHIN: Duration = Duration::from_secs(240);
@@ -21,6 +21,7 @@ impl Act for state::RestoreWritable {
             );
             all.map_err(|error| shown::chain(&error))
         });
+        let answered = kubelet_exits::unless_they_last(work.tools, || async { true }, answered);
         let (members, status, mut alarms) = match answered.await {
             Ok(all) => all,
             Err(error) => return Err(Box::pin(with_logs(work.paths, work.tools, error)).await),

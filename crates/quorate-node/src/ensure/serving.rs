@@ -2,7 +2,7 @@
 
 use quorate_plan::{Permit, state};
 
-use super::{ANSWER_WITHIN, Act, Work, apiserver};
+use super::{ANSWER_WITHIN, Act, Work, apiserver, kubelet_exits};
 use crate::{
     error::ActionError,
     facts::static_pods::kubelet_error,
@@ -18,35 +18,51 @@ impl Act for state::Serving {
         let node = &self.node;
         let etcd = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
         let api = clients::admin(work.paths, apiserver(node))?;
-        let serving = work
-            .wait("etcd and the apiserver to serve", || async {
-                let (members, readyz) =
-                    tokio::join!(etcd.members(true, ANSWER_WITHIN), api.readyz(ANSWER_WITHIN));
-                let etcd = match members {
-                    Ok(_) => None,
-                    Err(err) => Some(format!("etcd: {}", shown::chain(&err))),
-                };
-                let api = match readyz {
-                    Ok(readyz) if readyz.is_ready() => None,
-                    Ok(readyz) => Some(format!(
-                        "/readyz: {}",
-                        readyz_line(readyz.status, &readyz.body)
-                    )),
-                    Err(err) => Some(format!("apiserver: {}", shown::chain(&err))),
-                };
-                let missing: Vec<String> = [etcd, api].into_iter().flatten().collect();
-                if missing.is_empty() {
-                    Ok(())
-                } else {
-                    Err(shown::line(&missing.join("; ")))
-                }
-            })
-            .await;
-        match serving {
+        let serving = work.wait("etcd and the apiserver to serve", || async {
+            let (members, readyz) =
+                tokio::join!(etcd.members(true, ANSWER_WITHIN), api.readyz(ANSWER_WITHIN));
+            let etcd = match members {
+                Ok(_) => None,
+                Err(err) => Some(format!("etcd: {}", shown::chain(&err))),
+            };
+            let api = match readyz {
+                Ok(readyz) if readyz.is_ready() => None,
+                Ok(readyz) => Some(format!(
+                    "/readyz: {}",
+                    readyz_line(readyz.status, &readyz.body)
+                )),
+                Err(err) => Some(format!("apiserver: {}", shown::chain(&err))),
+            };
+            let missing: Vec<String> = [etcd, api].into_iter().flatten().collect();
+            if missing.is_empty() {
+                Ok(())
+            } else {
+                Err(shown::line(&missing.join("; ")))
+            }
+        });
+        let may_stop = || async { !may_have_two_voters(work).await };
+        match kubelet_exits::unless_they_last(work.tools, may_stop, serving).await {
             Ok(()) => Ok(()),
             Err(err) => Err(Box::pin(with_logs(work.paths, work.tools, err)).await),
         }
     }
+}
+
+/// Whether the cluster may be on its way through two voters, where no step ends before its time limit.
+async fn may_have_two_voters(work: &Work<'_>) -> bool {
+    let mut has_answer = false;
+    for peer in work.claim.intent.spec.peers() {
+        if let Ok(etcd) = clients::etcd(work.paths, &peer.client_url())
+            && let Ok(members) = etcd.members(false, ANSWER_WITHIN).await
+        {
+            if members.iter().filter(|member| !member.is_learner).count() == 2 {
+                return true;
+            }
+            has_answer = true;
+        }
+    }
+    // A node is only promoted after its etcd has started.
+    !has_answer && log(work.paths, "etcd").is_some()
 }
 
 /// The failing checks in the response of `/readyz`. A new API server names none while it still refuses the request.

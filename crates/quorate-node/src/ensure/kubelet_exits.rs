@@ -1,0 +1,138 @@
+//! Ends a wait for something that needs this host's kubelet, if that exits after each start. Start at [`unless_they_last`].
+
+use std::time::Duration;
+
+use quorate_base::timeouts::scaled;
+use tokio::time::{Instant, sleep};
+
+use super::TOOL_WITHIN;
+use crate::{
+    error::ActionError,
+    facts::static_pods::kubelet_error,
+    system::command::{Command, Tools},
+};
+
+const POLL: Duration = Duration::from_secs(3);
+
+/// Exits count as lasting after this many restarts, which must also take [`EXITS_FOR`]: some units restart at once.
+const RESTARTS_MAX: u64 = 3;
+const EXITS_FOR: Duration = Duration::from_secs(30);
+
+/// The result of `waiting`, or the kubelet's error if it keeps exiting and `may_stop` agrees.
+pub(super) async fn unless_they_last<T, F: Future<Output = bool>>(
+    tools: &Tools,
+    may_stop: impl Fn() -> F,
+    waiting: impl Future<Output = Result<T, ActionError>>,
+) -> Result<T, ActionError> {
+    let watching = async {
+        let mut series = Series::default();
+        loop {
+            sleep(POLL).await;
+            if series.lasts(restarts(tools).await, Instant::now()) && may_stop().await {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        done = Box::pin(waiting) => return done,
+        () = Box::pin(watching) => {}
+    }
+    let cause = kubelet_error(tools, "kubelet").await;
+    Err(ActionError::because(
+        "the kubelet exits after each start",
+        cause.unwrap_or_else(|| "its log names no cause".to_owned()),
+        "`journalctl -u kubelet` on this host shows more; correct the cause, and run the command again",
+    ))
+}
+
+/// When the present series of restarts was first seen, and systemd's count at that time.
+#[derive(Default)]
+struct Series(Option<(Instant, u64)>);
+
+impl Series {
+    /// Takes the next result of [`restarts`].
+    fn lasts(&mut self, restarts: Option<u64>, now: Instant) -> bool {
+        match (self.0, restarts) {
+            (Some((since, first)), Some(count)) if count > first => {
+                count - first >= RESTARTS_MAX && now - since >= scaled(EXITS_FOR)
+            }
+            // No restart yet, or somebody has started the kubelet, which resets the count.
+            (_, count) => {
+                self.0 = count.map(|count| (now, count));
+                false
+            }
+        }
+    }
+}
+
+/// How often systemd has restarted the kubelet. `None`: that is unknown, or the kubelet may still wait for the runtime, a mount or the rest of a boot.
+async fn restarts(tools: &Tools) -> Option<u64> {
+    let ask = async |arguments: &[&str]| {
+        let systemctl = Command::new("systemctl", TOOL_WITHIN).args(arguments);
+        tools.run(systemctl).await.ok()?.text().ok()
+    };
+    ask(&["is-active", "containerd.service"]).await?;
+    let jobs = ask(&["list-jobs", "--no-legend", "--full"]).await?;
+    // The timers of the monitor and of backups change nothing for the kubelet.
+    let may_help = |unit: &str| unit != "kubelet.service" && !unit.starts_with("quorate-");
+    let mut units = jobs.lines().filter_map(|job| job.split_whitespace().nth(1));
+    if units.any(may_help) {
+        return None;
+    }
+    let count = ask(&["show", "--value", "--property=NRestarts", "kubelet.service"]).await?;
+    count.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    use super::*;
+    use crate::testing;
+
+    /// The verdict after these counts, which are `step_s` apart.
+    fn lasts(counts: &[Option<u64>], step_s: u64) -> bool {
+        let (mut series, mut now) = (Series::default(), Instant::now());
+        counts.iter().fold(false, |_, count| {
+            now += Duration::from_secs(step_s);
+            series.lasts(*count, now)
+        })
+    }
+
+    #[test]
+    fn only_a_long_series_of_restarts_lasts() {
+        assert!(lasts(&[7, 8, 9, 10].map(Some), 10));
+        assert!(!lasts(&[7, 8, 9, 10].map(Some), 1), "it is too short");
+        assert!(!lasts(&[7, 8, 9, 9].map(Some), 60), "it has recovered");
+        assert!(!lasts(&[7, 7, 7, 7].map(Some), 60), "they were earlier");
+        assert!(!lasts(&[7, 8, 0, 1, 2].map(Some), 10), "it was started");
+        assert!(!lasts(&[Some(7), Some(9), None, Some(10), Some(11)], 30));
+    }
+
+    const SYSTEMCTL: &str = r#"#!/bin/sh
+cd "$(dirname "$0")"
+case $1 in
+is-active) test ! -e stopped ;;
+list-jobs) cat jobs ;;
+show) echo 4 ;;
+esac
+"#;
+
+    #[tokio::test]
+    async fn restarts_do_not_count_while_something_else_starts() {
+        let machine = testing::machine();
+        machine.write("/bin/systemctl", SYSTEMCTL);
+        let executable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(machine.paths.at("/bin/systemctl"), executable).unwrap();
+        let mut tools = Tools::default();
+        tools.first = Some(machine.paths.at("/bin"));
+        let own = "91 kubelet.service start waiting\n92 quorate-monitor.service start running\n";
+        let mount = format!("{own}12 var-lib-etcd.mount start waiting\n");
+        for (jobs, expected) in [("", Some(4)), (&mount, None), (own, Some(4))] {
+            machine.write("/bin/jobs", jobs);
+            assert_eq!(restarts(&tools).await, expected, "{jobs}");
+        }
+        machine.write("/bin/stopped", "");
+        assert_eq!(restarts(&tools).await, None);
+    }
+}
