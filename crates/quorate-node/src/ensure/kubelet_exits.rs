@@ -28,7 +28,8 @@ pub(super) async fn unless_they_last<T, F: Future<Output = bool>>(
         let mut series = Series::default();
         loop {
             sleep(POLL).await;
-            if series.lasts(restarts(tools).await, Instant::now()) && may_stop().await {
+            let is_long = series.is_long(restarts(tools).await, Instant::now());
+            if is_long && has_exited(tools).await && may_stop().await {
                 break;
             }
         }
@@ -51,7 +52,7 @@ struct Series(Option<(Instant, u64)>);
 
 impl Series {
     /// Takes the next result of [`restarts`].
-    fn lasts(&mut self, restarts: Option<u64>, now: Instant) -> bool {
+    fn is_long(&mut self, restarts: Option<u64>, now: Instant) -> bool {
         match (self.0, restarts) {
             (Some((since, first)), Some(count)) if count > first => {
                 count - first >= RESTARTS_MAX && now - since >= scaled(EXITS_FOR)
@@ -67,20 +68,30 @@ impl Series {
 
 /// How often systemd has restarted the kubelet. `None`: that is unknown, or the kubelet may still wait for the runtime, a mount or the rest of a boot.
 async fn restarts(tools: &Tools) -> Option<u64> {
-    let ask = async |arguments: &[&str]| {
-        let systemctl = Command::new("systemctl", TOOL_WITHIN).args(arguments);
-        tools.run(systemctl).await.ok()?.text().ok()
-    };
-    ask(&["is-active", "containerd.service"]).await?;
-    let jobs = ask(&["list-jobs", "--no-legend", "--full"]).await?;
+    ask(tools, &["is-active", "containerd.service"]).await?;
+    let jobs = ask(tools, &["list-jobs", "--no-legend", "--full"]).await?;
     // The timers of the monitor and of backups change nothing for the kubelet.
     let may_help = |unit: &str| unit != "kubelet.service" && !unit.starts_with("quorate-");
     let mut units = jobs.lines().filter_map(|job| job.split_whitespace().nth(1));
     if units.any(may_help) {
         return None;
     }
-    let count = ask(&["show", "--value", "--property=NRestarts", "kubelet.service"]).await?;
-    count.trim().parse().ok()
+    property(tools, "NRestarts").await?.parse().ok()
+}
+
+/// Whether the last start has failed too.
+async fn has_exited(tools: &Tools) -> bool {
+    property(tools, "SubState").await.as_deref() == Some("auto-restart")
+}
+
+async fn property(tools: &Tools, name: &str) -> Option<String> {
+    let show = ["show", "--value", "--property", name, "kubelet.service"];
+    Some(ask(tools, &show).await?.trim().to_owned())
+}
+
+async fn ask(tools: &Tools, arguments: &[&str]) -> Option<String> {
+    let systemctl = Command::new("systemctl", TOOL_WITHIN).args(arguments);
+    tools.run(systemctl).await.ok()?.text().ok()
 }
 
 #[cfg(test)]
@@ -95,7 +106,7 @@ mod tests {
         let (mut series, mut now) = (Series::default(), Instant::now());
         counts.iter().fold(false, |_, count| {
             now += Duration::from_secs(step_s);
-            series.lasts(*count, now)
+            series.is_long(*count, now)
         })
     }
 
@@ -114,7 +125,7 @@ cd "$(dirname "$0")"
 case $1 in
 is-active) test ! -e stopped ;;
 list-jobs) cat jobs ;;
-show) echo 4 ;;
+show) cat "$4" ;;
 esac
 "#;
 
@@ -126,6 +137,7 @@ esac
         fs::set_permissions(machine.paths.at("/bin/systemctl"), executable).unwrap();
         let mut tools = Tools::default();
         tools.first = Some(machine.paths.at("/bin"));
+        machine.write("/bin/NRestarts", "4\n");
         let own = "91 kubelet.service start waiting\n92 quorate-monitor.service start running\n";
         let mount = format!("{own}12 var-lib-etcd.mount start waiting\n");
         for (jobs, expected) in [("", Some(4)), (&mount, None), (own, Some(4))] {
@@ -134,5 +146,11 @@ esac
         }
         machine.write("/bin/stopped", "");
         assert_eq!(restarts(&tools).await, None);
+
+        assert!(!has_exited(&tools).await, "systemd does not respond");
+        for (state, expected) in [("running\n", false), ("auto-restart\n", true)] {
+            machine.write("/bin/SubState", state);
+            assert_eq!(has_exited(&tools).await, expected, "{state}");
+        }
     }
 }
