@@ -57,7 +57,7 @@ impl Series {
             (Some((since, first)), Some(count)) if count > first => {
                 count - first >= RESTARTS_MAX && now - since >= scaled(EXITS_FOR)
             }
-            // No restart yet, or somebody has started the kubelet, which resets the count.
+            // No restart yet, or a manual start has reset the count.
             (_, count) => {
                 self.0 = count.map(|count| (now, count));
                 false
