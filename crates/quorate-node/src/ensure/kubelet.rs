@@ -22,7 +22,7 @@ use crate::{
     },
     runtime::containers,
     system::{
-        command::Command,
+        command::{Command, Tools},
         durable::{self, FileError},
         paths::Paths,
         shown,
@@ -146,9 +146,14 @@ pub(super) async fn restart(work: &Work<'_>, within: Duration) -> Result<(), Act
 
 /// The ID of the kubelet's process, which is 0 if there is none.
 pub(super) async fn process(work: &Work<'_>) -> Result<String, ActionError> {
-    let show = ["show", "--value", "--property=MainPID", "kubelet.service"];
+    property(work.tools, "MainPID").await
+}
+
+/// A property of the kubelet's unit.
+pub(super) async fn property(tools: &Tools, name: &str) -> Result<String, ActionError> {
+    let show = ["show", "--value", "--property", name, "kubelet.service"];
     let show = Command::new("systemctl", TOOL_WITHIN).args(show);
-    Ok(work.tools.run(show).await?.text()?.trim().to_owned())
+    Ok(tools.run(show).await?.text()?.trim().to_owned())
 }
 
 fn lease_path(node: &NodeName) -> String {

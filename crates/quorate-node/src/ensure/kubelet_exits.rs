@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_base::timeouts::scaled;
 use tokio::time::{Instant, sleep};
 
-use super::TOOL_WITHIN;
+use super::{TOOL_WITHIN, kubelet::property};
 use crate::{
     error::ActionError,
     facts::static_pods::kubelet_error,
@@ -76,17 +76,13 @@ async fn restarts(tools: &Tools) -> Option<u64> {
     if units.any(may_help) {
         return None;
     }
-    property(tools, "NRestarts").await?.parse().ok()
+    property(tools, "NRestarts").await.ok()?.parse().ok()
 }
 
 /// Whether the last start has failed too.
 async fn has_exited(tools: &Tools) -> bool {
-    property(tools, "SubState").await.as_deref() == Some("auto-restart")
-}
-
-async fn property(tools: &Tools, name: &str) -> Option<String> {
-    let show = ["show", "--value", "--property", name, "kubelet.service"];
-    Some(ask(tools, &show).await?.trim().to_owned())
+    let state = property(tools, "SubState").await;
+    state.is_ok_and(|state| state == "auto-restart")
 }
 
 async fn ask(tools: &Tools, arguments: &[&str]) -> Option<String> {
