@@ -25,6 +25,9 @@ use crate::{
 /// How long a cluster may be unhealthy between two faults, and how long its namespaces may take to go.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
+/// The shortest time between two waiting lines, and before the first.
+const WAITING_LINE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// One fault, as an operator asks for it.
 #[derive(Clone, Debug)]
 pub struct Drill {
@@ -235,7 +238,7 @@ impl<H: DrillHosts, I: Infra> Runner<'_, H, I> {
 
     /// Observes until the cluster is healthy. The error has the problems that are left.
     pub(crate) async fn healthy(&self, deadline: Instant) -> Result<Observation, String> {
-        let mut told = Instant::now();
+        let mut waiting = Waiting::since(Instant::now());
         loop {
             let seen = observe(self.world, self.intent).await;
             let Some(problems) = preflight::problems(self.intent, &seen) else {
@@ -244,9 +247,8 @@ impl<H: DrillHosts, I: Infra> Runner<'_, H, I> {
             if Instant::now() > deadline {
                 return Err(problems);
             }
-            if told.elapsed() > Duration::from_secs(10) {
-                told = Instant::now();
-                (self.tell)(format!("waiting: {problems}"));
+            if let Some(line) = waiting.line(problems, Instant::now()) {
+                (self.tell)(line);
             }
             sleep(Duration::from_secs(2)).await;
         }
@@ -262,5 +264,58 @@ impl<H: DrillHosts, I: Infra> Runner<'_, H, I> {
             Ok(_) = interrupted.wait_for(|is| *is) => Err(DrillError::Interrupted),
             result = work => result,
         }
+    }
+}
+
+/// Decides which lines a wait prints: none twice in a row, and at most one per [`WAITING_LINE_INTERVAL`].
+struct Waiting {
+    quiet_since: Instant,
+    printed: Option<String>,
+}
+
+impl Waiting {
+    fn since(now: Instant) -> Self {
+        Self {
+            quiet_since: now,
+            printed: None,
+        }
+    }
+
+    fn line(&mut self, problems: String, now: Instant) -> Option<String> {
+        let due = now - self.quiet_since > WAITING_LINE_INTERVAL;
+        if !due || self.printed.as_ref() == Some(&problems) {
+            return None;
+        }
+        let line = format!("waiting: {problems}");
+        self.quiet_since = now;
+        self.printed = Some(problems);
+        Some(line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_line_is_printed_again_only_after_it_changed() {
+        let start = Instant::now();
+        let mut waiting = Waiting::since(start);
+        let seen = [
+            (2, "a"),
+            (12, "a"),
+            (14, "b"),
+            (30, "a"),
+            (32, "b"),
+            (50, "b"),
+        ];
+        let printed: Vec<_> = seen
+            .into_iter()
+            .filter_map(|(at_s, problems)| {
+                let line = waiting.line(problems.into(), start + Duration::from_secs(at_s))?;
+                Some(format!("{at_s} {line}"))
+            })
+            .collect();
+        assert_eq!(printed, ["12 waiting: a", "32 waiting: b"]);
     }
 }
