@@ -97,7 +97,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let mut progress = Progress::new(5);
     machine::prepare(&mut progress, Demand::ALL, true)?;
     let program = match options.name {
-        Name::Upgrade => build::optimised_live_tests(&mut progress)?,
+        Name::Upgrade | Name::Convert => build::optimised_live_tests(&mut progress)?,
         _ => build::live_tests(&mut progress)?,
     };
     let quorate = build::quorate(&mut progress)?;
