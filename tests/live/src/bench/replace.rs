@@ -150,6 +150,8 @@ impl Bench {
             .context("the dead one is a member")?
             .id;
         let address = hosts.address(SPARE)?;
+        // The network only admits the hosts that existed when Quorate last started one.
+        hosts.open_all(&[])?;
         let began = Instant::now();
         let printed = hosts.run(
             control_plane_node,
