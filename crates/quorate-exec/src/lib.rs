@@ -2,6 +2,12 @@
 //!
 //! Start at [`operation`], and at [`run()`] for a single plan. [`Hosts`] and [`Infra`] are the interfaces to the outside. `quorate-providers`
 //! implements them for real machines, the testkit in memory.
+//!
+//! - `consider.rs` waits before the first plan, and `hold.rs` between stages.
+//! - All hosts are observed before each stage, except between two that only move clients or pods (`reuse.rs`). `upgrade`, `reboot` and `maintain`
+//!   observe control-plane nodes in turns (`turns.rs`).
+//! - Before a plan with new hosts is shown, `ports.rs` tests the ports that the planner's `firewall.rs` names.
+//! - `check.rs` adds trials with pods to an observation, and `gate.rs` runs the same trials between the stages of a rolling operation.
 
 pub mod check;
 mod consider;

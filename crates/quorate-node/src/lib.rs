@@ -6,6 +6,20 @@
 //!
 //! Only `command` starts processes, only `durable` replaces files, and only `removal` deletes folders. Only `seal`, `token`, `super_user`, `client_certificate`, `backup`, `monitor` and `external_ca`
 //! contain plaintext secrets.
+//!
+//! # Invariants
+//! - The top-level modules import each other without cycles. Tests may import anything.
+//! - Facts come from regular files, through links that only root controls (`durable::open`, `system/links.rs`).
+//! - An empty or invalid file does not count as present (`facts/usable.rs`), and a step syncs what other programs wrote (`ensure/sync.rs`).
+//! - No fact stands in for another. `system/confinement.rs` detects what a host may do, and `docs/contributing/machines.md` lists every branch.
+//! - A revoked admin.conf stays revoked: `clients::admin` falls back to a short-lived certificate from the CA. A user's certificate has the same
+//!   signer, and its key stays on the operator's machine.
+//! - Backups leave a host as one encrypted stream. They return for a restore, or a drill's test of one, inside SSH, on channels of their own. The
+//!   monitor's URLs arrive in a request of their own (`OfferUrls`), and steps have their digest.
+//! - Signed certificates are checked on all hosts before one is installed, and again by the host that installs them. They are for the keys that the
+//!   hosts already have (`external_ca/`).
+//! - A host injects a fault (`drill.rs`) only after the checks of fencing token and guard, and after a timer is armed that reverts it. No fault
+//!   touches SSH, the clock or a setting of the kernel.
 
 mod backup;
 mod check;

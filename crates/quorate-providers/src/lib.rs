@@ -1,6 +1,8 @@
 //! Implements the interfaces of `quorate-exec` for real machines: hosts over SSH, local hosts, and the targets of an AWS Network Load Balancer.
 //!
 //! Start at [`SshHosts`] and [`Machines`].
+//!
+//! Observations stop waiting for a host that counts as down (`ssh/silence.rs`).
 
 #[cfg(all(target_os = "linux", feature = "local"))]
 pub mod local;

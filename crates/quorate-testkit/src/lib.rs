@@ -6,7 +6,7 @@
 //! request: processes start, learners catch up. Each event from outside (power, disks, the network) has a method. [`memory`] connects a world to the
 //! runner's interfaces, in virtual time and with scripted faults. [`events`] are what happens to it in `tests/scripts`.
 //!
-//! Seeded bugs are wrappers in this crate, never switches in the production code.
+//! The model checker has no planner of its own. Seeded bugs are wrappers in this crate, never switches in the production code.
 
 pub mod cluster_file;
 pub mod conform;

@@ -3,6 +3,14 @@
 //!
 //! The command line makes no decisions about clusters. [`commands`] has one file per command, [`show`] creates their output, and only [`console`]
 //! accesses the terminal.
+//!
+//! # Invariants
+//! - `text_file.rs` reads every file that a user names, in the encodings that editors write.
+//! - Only `quorate-node`, `quorate-lb` and `quorate-local` need Linux. The feature `linux` adds them, as `cfg(linux)`. Other commands reach local
+//!   hosts only through `local_hosts.rs`.
+//! - A host only gets the program for its processor (`host_programs.rs`), and no image from a host with another one.
+//! - Official components need no bundle: `Intent.bundle` then has an empty ID and the official image names (`official.rs`).
+//! - Libraries never use the terminal. They report through callbacks and events.
 
 mod alert_urls;
 pub mod args;

@@ -2,6 +2,23 @@
 //!
 //! Every action first checks the current state, and changes only what differs. It may be killed at any point and requested again. Files are written
 //! to a staging path and then renamed, keys before their certificates.
+//!
+//! # Shared by several end states
+//! - `packages/` installs packages. `manager.rs` hides whether apt or dnf does it, and `lock.rs` waits for the system's own upgrades.
+//! - `api_server.rs` stops a drained API server while its requests are held back, and holds its requests to etcd back while the leadership moves.
+//!   `write_hold.rs` agrees with the other voters' hosts on that moment. Followers take part through a call beside the step, which needs the fencing
+//!   token but no permit.
+//! - `static_pods.rs` is the one way to replace a static pod, and `previous.rs` the one record for rollbacks, for `tuned/` and `upgrade/`.
+//! - `kubelet.rs` has the one way to restart the kubelet with new settings. `kubelet_exits.rs` ends waits for one that cannot start.
+//! - `kube_vip.rs` gives a new control-plane node the cluster's kube-vip, and moves its address before an API server stops.
+//!
+//! # Invariants
+//! - An unfinished import does not count as an image, and a repair removes no image and stops no container (`images.rs`).
+//! - Only an empty device is formatted: no signature, and zeros where one would begin. A reinstalled host's earlier etcd disk is used again after
+//!   `admit` saw that no member needs it, and its data is archived.
+//! - A control-plane node holds a shared address only while its load balancer forwards, and only among peers that know it.
+//! - A host drops an encryption key only after it has read etcd (`objects_rewritten.rs`).
+//! - Objects are merged (`objects.rs`), only Quorate's own labels and taints are removed, and a host keeps its cgroup driver.
 
 mod address_tested;
 mod api_server;

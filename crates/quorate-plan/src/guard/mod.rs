@@ -1,5 +1,14 @@
 //! Guards, with one file for each kind of change. A guard calculates the state of the cluster after the change and judges that. It refuses the change
 //! if a fact that it needs was not observed. Start at [`permit`].
+//!
+//! # Invariants
+//! - A voter's container runtime restarts only with a permit for that interruption (`runtime.rs`), which the host itself asks for.
+//! - Members from before and after a restore never run at the same time, and none starts from the snapshot twice. A recovery starts its survivor
+//!   alone, and a second plan joins the others (`restore.rs`).
+//! - A load balancer host adds a control-plane node only if its API server was ready within the last minute, whatever the runner believes. For cloud
+//!   load balancers the runner asks the same guard (`permit_infra`), and confirms its lock directly before the call.
+//! - Every API server that serves can read every stored object: a host begins a pass only after all have completed the one before (`encryption.rs`).
+//! - No member is removed if its host could not be reset because of a mount in use.
 
 pub mod admit;
 mod bootstrap;
