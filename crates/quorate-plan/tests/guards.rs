@@ -92,7 +92,7 @@ fn adding_beside_what_is_in_flight() {
 }
 
 #[test]
-fn adding_where_something_rings() {
+fn adding_a_voter_is_refused_during_an_etcd_alarm() {
     check(
         "a+ b! c+ d.",
         "add d",

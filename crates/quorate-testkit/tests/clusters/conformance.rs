@@ -372,7 +372,7 @@ async fn an_end_state_that_nobody_made_is_told_by_no_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn done_is_told_by_no_run_that_stopped_half_way() {
+async fn a_journal_that_reports_done_with_steps_left_does_not_conform() {
     let mut events = told().await;
     let at = begun(&events, "learner for cp-3");
     events.truncate(at);
