@@ -99,13 +99,13 @@ faults! {
         "The address moves to another node.";
     Reboot = "reboot", Effect::Reboot, Leader, 20, "forced reboot of NODE",
         "The others serve, and the node returns by itself.";
-    PowerLoss = "power-loss", Effect::PowerOff(1), Leader, 20, "abrupt stop, disk cache kept of NODE",
+    PowerLoss = "power-loss", Effect::PowerOff(1), Leader, 20, "abrupt stop (disk cache kept) of NODE",
         "The others serve, and the node returns with its data.";
     Freeze = "freeze", Effect::FreezeHost, Leader, 20, "freeze of NODE",
         "The others serve, and the node returns no stale data.";
-    PowerLossTwo = "power-loss-two", Effect::PowerOff(2), Leader, 10, "abrupt stop, disk cache kept of NODE",
+    PowerLossTwo = "power-loss-two", Effect::PowerOff(2), Leader, 10, "abrupt stop (disk cache kept) of NODE",
         "Without a quorum no write succeeds. None is lost.";
-    PowerLossAll = "power-loss-all", Effect::PowerOff(usize::MAX), Leader, 10, "abrupt stop, disk cache kept of NODE",
+    PowerLossAll = "power-loss-all", Effect::PowerOff(usize::MAX), Leader, 10, "abrupt stop (disk cache kept) of NODE",
         "The control plane starts again, and no write is lost.";
     FullDisk = "full-disk", Effect::FullDisk, Leader, 15, "full disk of etcd on NODE",
         "The member fails, and returns when there is space.";
