@@ -50,7 +50,7 @@ impl Act for state::Kubelet {
             .await?;
         let fields = settings.extra.of(KUBELET).config.own();
         kubelet_config::normalise(work.paths, &fields, &fields)?;
-        start(work).await
+        super::kubelet_exits::unless_they_last_in_a_join(work, start(work)).await
     }
 }
 

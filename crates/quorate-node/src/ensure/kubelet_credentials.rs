@@ -101,7 +101,7 @@ async fn request(work: &Work<'_>, server: &str) -> Result<(), ActionError> {
     work.systemctl(&["stop", "kubelet.service"]).await?;
     durable::write(&paths.at(BOOTSTRAP_KUBECONFIG), text.as_bytes(), 0o600)?;
     archive_old(work)?;
-    kubelet::start(work).await?;
+    kubelet_exits::unless_they_last(work, kubelet::start(work)).await?;
     let issued = work.wait("the kubelet's new certificate", || async {
         let found = facts::kubeconfig_certificate(paths, "kubelet.conf")
             .map_err(|error| shown::chain(&error))?;
@@ -109,7 +109,7 @@ async fn request(work: &Work<'_>, server: &str) -> Result<(), ActionError> {
             .map(drop)
             .ok_or_else(|| "it has none yet: see `kubectl get csr`".to_owned())
     });
-    kubelet_exits::unless_they_last(work.tools, || async { true }, issued).await?;
+    kubelet_exits::unless_they_last(work, issued).await?;
     Ok(durable::remove(&paths.at(BOOTSTRAP_KUBECONFIG))?)
 }
 

@@ -5,11 +5,15 @@ use std::time::Duration;
 use quorate_base::timeouts::scaled;
 use tokio::time::{Instant, sleep};
 
-use super::{TOOL_WITHIN, kubelet::property};
+use super::{ANSWER_WITHIN, TOOL_WITHIN, Work, kubelet::property};
 use crate::{
     error::ActionError,
     facts::static_pods::kubelet_error,
-    system::command::{Command, Tools},
+    kubernetes::clients,
+    system::{
+        command::{Command, Tools},
+        logs,
+    },
 };
 
 const POLL: Duration = Duration::from_secs(3);
@@ -18,8 +22,40 @@ const POLL: Duration = Duration::from_secs(3);
 const RESTARTS_MAX: u64 = 3;
 const EXITS_FOR: Duration = Duration::from_secs(30);
 
-/// The result of `waiting`, or the kubelet's error if it keeps exiting and `may_stop` agrees.
-pub(super) async fn unless_they_last<T, F: Future<Output = bool>>(
+/// The result of `waiting`, or the kubelet's error if it keeps exiting. For steps that are no part of a join.
+pub(super) async fn unless_they_last<T>(
+    work: &Work<'_>,
+    waiting: impl Future<Output = Result<T, ActionError>>,
+) -> Result<T, ActionError> {
+    watch(work.tools, || async { true }, waiting).await
+}
+
+/// Like [`unless_they_last`], but at two voters only the step's time limit ends the wait.
+pub(super) async fn unless_they_last_in_a_join<T>(
+    work: &Work<'_>,
+    waiting: impl Future<Output = Result<T, ActionError>>,
+) -> Result<T, ActionError> {
+    let may_stop = || async { !may_have_two_voters(work).await };
+    watch(work.tools, may_stop, waiting).await
+}
+
+async fn may_have_two_voters(work: &Work<'_>) -> bool {
+    let mut has_answer = false;
+    for peer in work.claim.intent.spec.peers() {
+        if let Ok(etcd) = clients::etcd(work.paths, &peer.client_url())
+            && let Ok(members) = etcd.members(false, ANSWER_WITHIN).await
+        {
+            if members.iter().filter(|member| !member.is_learner).count() == 2 {
+                return true;
+            }
+            has_answer = true;
+        }
+    }
+    // A node is only promoted after its etcd has started.
+    !has_answer && logs::of_container(work.paths, "etcd", 1).is_some()
+}
+
+async fn watch<T, F: Future<Output = bool>>(
     tools: &Tools,
     may_stop: impl Fn() -> F,
     waiting: impl Future<Output = Result<T, ActionError>>,

@@ -228,7 +228,7 @@ impl Act for state::RestoreStarted {
         durable::remove(&work.paths.unit(DROP_IN))?;
         work.systemctl(&["daemon-reload"]).await?;
         if work.paths.at("/var/lib/kubelet/config.yaml").exists() {
-            kubelet::start(work).await?;
+            super::kubelet_exits::unless_they_last(work, kubelet::start(work)).await?;
         } else {
             let kubelet = state::Kubelet {
                 settings: self.settings.clone(),

@@ -21,7 +21,7 @@ impl Act for state::RestoreWritable {
             );
             all.map_err(|error| shown::chain(&error))
         });
-        let answered = kubelet_exits::unless_they_last(work.tools, || async { true }, answered);
+        let answered = kubelet_exits::unless_they_last(work, answered);
         let (members, status, mut alarms) = match answered.await {
             Ok(all) => all,
             Err(error) => return Err(Box::pin(with_logs(work.paths, work.tools, error)).await),

@@ -40,29 +40,11 @@ impl Act for state::Serving {
                 Err(shown::line(&missing.join("; ")))
             }
         });
-        let may_stop = || async { !may_have_two_voters(work).await };
-        match kubelet_exits::unless_they_last(work.tools, may_stop, serving).await {
+        match kubelet_exits::unless_they_last_in_a_join(work, serving).await {
             Ok(()) => Ok(()),
             Err(err) => Err(Box::pin(with_logs(work.paths, work.tools, err)).await),
         }
     }
-}
-
-/// Whether the cluster may be on its way through two voters, where no step ends before its time limit.
-async fn may_have_two_voters(work: &Work<'_>) -> bool {
-    let mut has_answer = false;
-    for peer in work.claim.intent.spec.peers() {
-        if let Ok(etcd) = clients::etcd(work.paths, &peer.client_url())
-            && let Ok(members) = etcd.members(false, ANSWER_WITHIN).await
-        {
-            if members.iter().filter(|member| !member.is_learner).count() == 2 {
-                return true;
-            }
-            has_answer = true;
-        }
-    }
-    // A node is only promoted after its etcd has started.
-    !has_answer && log(work.paths, "etcd").is_some()
 }
 
 /// The failing checks in the response of `/readyz`. A new API server names none while it still refuses the request.

@@ -33,8 +33,7 @@ impl Act for state::Worker {
         let kubeconfigs = work.seen.host(work.node)?.kubeconfigs.get()?;
         if kubeconfigs.contains_key("kubelet.conf") {
             network_pods::register_again(work).await?;
-            kubelet::start(work).await?;
-            return registered(work, node).await;
+            return start_kubelet(work, node).await;
         }
         clear(work).await?;
         crate::kubernetes::settings::record(work.paths, &settings.extra, &[KUBELET])?;
@@ -46,10 +45,18 @@ impl Act for state::Worker {
         join(work, settings, node, &first, &work.open()?).await?;
         // A later registration must not bring back a taint that has left the cluster file.
         kubelet_config::normalise(work.paths, &first, &own)?;
-        kubelet::start(work).await?;
-        registered(work, node).await?;
+        start_kubelet(work, node).await?;
         record_taints(self, work).await
     }
+}
+
+/// Starts the kubelet, and waits for its Node.
+async fn start_kubelet(work: &Work<'_>, node: &Peer) -> Result<(), ActionError> {
+    let started = async {
+        kubelet::start(work).await?;
+        registered(work, node).await
+    };
+    super::kubelet_exits::unless_they_last(work, started).await
 }
 
 /// Records on the new Node that its taints come from the cluster file.

@@ -5,11 +5,12 @@ mod cluster;
 mod credentials;
 mod damage;
 mod failures;
+mod kubelet_exits;
 mod losses;
 mod owner;
 
 use self::cluster::Cluster;
-use crate::catalogue::{Chain, OLDEST, Scenario, Tier};
+use crate::catalogue::{Chain, DEFAULT, OLDEST, Scenario, Tier};
 
 /// The order matters. `inventory` needs a new cluster, and `changed-address` leaves one that its file does not describe.
 pub const CHAINS: &[Chain] = &[
@@ -130,6 +131,17 @@ pub const CHAINS: &[Chain] = &[
                 run: |stage| stage.shared(Cluster::create, failures::changed_address),
             },
         ],
+    },
+    Chain {
+        name: "kubelet-exits",
+        tier: Tier::Full,
+        kubernetes: DEFAULT,
+        needs: &[],
+        scenarios: &[Scenario {
+            name: "kubelet-exits",
+            about: "a kubelet that exits after each start ends a repair, a restore and a reboot early, but not a join at two voters",
+            run: kubelet_exits::run,
+        }],
     },
     Chain {
         name: "random-damage",
