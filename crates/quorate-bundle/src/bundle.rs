@@ -6,15 +6,16 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use quorate_base::version::Version;
 use thiserror::Error;
 
+use crate::arch::Arch;
 use crate::component::{FLANNEL_OBJECTS, path};
 use crate::folder::{MANIFEST, UNFINISHED};
 use crate::manifest::{
     BundleId, BundlePath, FileEntry, ImageRole, MANIFEST_BYTES_MAX, Manifest, ManifestError,
     Origin, Role,
 };
-use crate::version::{Arch, KubernetesVersion};
 
 /// The placeholder for the cluster's pod network in `manifests/kube-flannel.yml`.
 const POD_NETWORK: &str = "${POD_NETWORK}";
@@ -230,7 +231,7 @@ pub struct Summary {
     /// The bundle's ID, which is a digest of its whole content.
     pub id: BundleId,
     /// Its Kubernetes version.
-    pub kubernetes: KubernetesVersion,
+    pub kubernetes: Version,
     /// Its architecture.
     pub arch: Arch,
     /// Whether it was built on an operator's machine. Otherwise it was fetched from a mirror.

@@ -1,8 +1,10 @@
 //! The components of a bundle: for each one its Go packages, and the files and images made from them. Start at [`components`]. The versions are in
 //! the `go.mod` of each component's directory.
 
+use quorate_base::releases::KubeadmTags;
+use quorate_base::version::Version;
+
 use crate::manifest::{BundlePath, ImageRole, Role};
-use crate::version::{KubeadmTags, KubernetesVersion};
 
 /// A source directory that one `go build` compiles.
 #[derive(Debug, Clone)]
@@ -125,10 +127,7 @@ const BIN: Option<(Role, &str)> = Some((Role::Binary, "bin"));
 const CNI: Option<(Role, &str)> = Some((Role::CniPlugin, "cni"));
 
 /// Every component of a bundle in build order. Fast ones come first, so that a missing tool is noticed early.
-pub(crate) fn components(
-    kubernetes: KubernetesVersion,
-    tags: &'static KubeadmTags,
-) -> Vec<Component> {
+pub(crate) fn components(kubernetes: Version, tags: &'static KubeadmTags) -> Vec<Component> {
     vec![
         pause(tags),
         cni(),
@@ -335,7 +334,7 @@ fn coredns() -> Component {
     }
 }
 
-fn kube(kubernetes: KubernetesVersion, tags: &'static KubeadmTags) -> Component {
+fn kube(kubernetes: Version, tags: &'static KubeadmTags) -> Component {
     let stamps = [
         "k8s.io/component-base/version",
         "k8s.io/client-go/pkg/version",
@@ -344,8 +343,8 @@ fn kube(kubernetes: KubernetesVersion, tags: &'static KubeadmTags) -> Component 
     .flat_map(|package| {
         [
             ("gitVersion", StampValue::Version),
-            ("gitMajor", StampValue::Is(kubernetes.major.to_string())),
-            ("gitMinor", StampValue::Is(kubernetes.minor.to_string())),
+            ("gitMajor", StampValue::Is(kubernetes.0[0].to_string())),
+            ("gitMinor", StampValue::Is(kubernetes.minor().to_string())),
             // The archive of a module does not contain its commit. Clients then report it as "unknown".
             ("gitCommit", StampValue::Is(String::new())),
             ("gitTreeState", StampValue::Is("archive".into())),
@@ -443,7 +442,7 @@ mod tests {
 
     #[test]
     fn every_image_and_path_once() {
-        let version: KubernetesVersion = "1.35.4".parse().unwrap();
+        let version: Version = "1.35.4".parse().unwrap();
         let components = components(version, version.kubeadm_tags().unwrap());
         let roles: BTreeSet<ImageRole> = components
             .iter()
@@ -472,7 +471,7 @@ mod tests {
 
     #[test]
     fn every_image_holds_programs_of_its_component() {
-        let version: KubernetesVersion = "1.36.3".parse().unwrap();
+        let version: Version = "1.36.3".parse().unwrap();
         for component in components(version, version.kubeadm_tags().unwrap()) {
             for (program, _) in component.images.iter().flat_map(|image| &image.programs) {
                 assert!(

@@ -7,11 +7,11 @@ use std::time::Instant;
 
 use quorate_base::debian::{Download, unpack};
 
+use crate::arch::Arch;
 use crate::build::BuildError;
 use crate::digest::Sha256;
 use crate::network_root;
 use crate::progress::{Outcome, Progress};
-use crate::version::Arch;
 
 /// Debian 12, the oldest system of hosts. Its `nft` crashes on sets that a newer one has written, so images must not have a newer one.
 const SUITE: &str = "bookworm";

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::version::Arch;
+use crate::arch::Arch;
 
 /// The dependencies of a dynamically linked program or library.
 #[derive(Debug, Default, PartialEq, Eq)]

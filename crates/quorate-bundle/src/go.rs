@@ -10,7 +10,7 @@ use quorate_base::escape;
 use serde::Deserialize;
 use thiserror::Error;
 
-use crate::version::Arch;
+use crate::arch::Arch;
 
 /// The Go toolchain that builds the components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
+use crate::arch::Arch;
 use crate::digest::{Content, Hashing, Sha256};
-use crate::version::Arch;
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";

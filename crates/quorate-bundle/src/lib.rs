@@ -3,6 +3,7 @@
 //! Start at [`Bundle`], which reads a bundle. [`build`] creates one from Go modules, [`fetch`] downloads one from a mirror of the official release,
 //! and [`verify`] finds files that differ from the manifest. This crate has no dependency on clusters.
 
+mod arch;
 mod build;
 mod bundle;
 mod cache;
@@ -20,8 +21,8 @@ mod network_root;
 mod progress;
 mod sources;
 mod verify;
-mod version;
 
+pub use arch::Arch;
 pub use build::{BuildError, BuildReport, BuildRequest, Prebuilt, build};
 pub use bundle::{Bundle, BundleError, BundleImage, Summary, list, show};
 pub use debian_root::DebianRoot;
@@ -37,4 +38,3 @@ pub use network_root::NetworkRootError;
 pub use progress::{Outcome, Progress};
 pub use sources::write_sources;
 pub use verify::{Difference, Wrong, verify};
-pub use version::{Arch, KubeadmTags, KubernetesVersion, UnknownMinor, VersionError};

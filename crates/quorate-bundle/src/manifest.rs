@@ -8,11 +8,12 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use quorate_base::version::Version;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::arch::Arch;
 use crate::digest::Sha256;
-use crate::version::{Arch, KubernetesVersion};
 
 /// The format version that this program reads and writes. Increase it when an older program would misinterpret the file.
 pub const FORMAT: u32 = 1;
@@ -30,7 +31,7 @@ pub struct Manifest {
     /// The format version, [`FORMAT`].
     pub format: u32,
     /// The Kubernetes version of the components.
-    pub kubernetes: KubernetesVersion,
+    pub kubernetes: Version,
     /// The architecture that they run on.
     pub arch: Arch,
     /// The origin of the components.

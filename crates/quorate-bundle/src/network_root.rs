@@ -10,10 +10,10 @@ use std::path::{Component, Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::arch::Arch;
 use crate::digest::{Inputs, hash_file};
 use crate::elf::{Needs, arch_of};
 use crate::image::{Entry, Tree};
-use crate::version::Arch;
 
 /// A program of the network images and the Debian package it comes from.
 struct Program {

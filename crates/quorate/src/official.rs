@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_base::releases::OFFICIAL_ETCD;
-use quorate_bundle::KubernetesVersion;
+use quorate_base::{releases::OFFICIAL_ETCD, version::Version};
 use quorate_plan::primitives::image::canonical;
 
 use crate::{exit::Exit, failure::Failure};
@@ -26,7 +25,7 @@ const FLANNEL: [(&str, &str); 2] = [
 /// # Errors
 /// If the tags of this Kubernetes version are unknown.
 pub fn images(kubernetes: &str, repository: &str) -> Result<BTreeMap<String, String>, Failure> {
-    let version: KubernetesVersion = kubernetes
+    let version: Version = kubernetes
         .parse()
         .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
     let tags = version

@@ -3,9 +3,8 @@
 use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use quorate_bundle::{
-    BuildRequest, DebianRoot, KubernetesVersion, Prebuilt, Progress, Toolchain, build,
-};
+use quorate_base::version::Version;
+use quorate_bundle::{BuildRequest, DebianRoot, Prebuilt, Progress, Toolchain, build};
 
 use crate::harness::{
     foreign::copy,
@@ -15,7 +14,7 @@ use crate::harness::{
 
 /// Writes the bundle to `out`. `programs` is the `bin` folder of a conda environment.
 pub fn bundle(version: &str, programs: &Path, out: &Path, cache: &Path) -> Result<()> {
-    let kubernetes: KubernetesVersion = version.parse()?;
+    let kubernetes: Version = version.parse()?;
     check_kubeadm(kubernetes, &programs.join("kubeadm"))?;
     // Versions without sources get the oldest CoreDNS.
     let sources = tempfile::tempdir()?;
@@ -46,7 +45,7 @@ pub fn bundle(version: &str, programs: &Path, out: &Path, cache: &Path) -> Resul
 }
 
 /// A build compares these versions with the source. Here kubeadm has to report them.
-fn check_kubeadm(kubernetes: KubernetesVersion, kubeadm: &Path) -> Result<()> {
+fn check_kubeadm(kubernetes: Version, kubeadm: &Path) -> Result<()> {
     let ask = |words: &[&str]| anyhow::Ok(said(&finish(Command::new(kubeadm).args(words))?));
     let (tag, tags) = (kubernetes.tag(), kubernetes.kubeadm_tags()?);
     let version = ask(&["version", "-o", "short"])?;

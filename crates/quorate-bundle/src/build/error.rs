@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use quorate_base::version::UnknownMinor;
+use quorate_base::version::Version;
 use thiserror::Error;
 
 use crate::folder::FolderError;
 use crate::go::GoError;
 use crate::network_root::NetworkRootError;
-use crate::version::{KubernetesVersion, UnknownMinor};
 
 /// Why a bundle could not be built.
 #[derive(Debug, Error)]
@@ -42,7 +43,7 @@ pub enum BuildError {
     )]
     OtherVersion {
         /// The requested version.
-        asked: KubernetesVersion,
+        asked: Version,
         /// The version of the sources.
         pinned: String,
         /// The file that pins it.

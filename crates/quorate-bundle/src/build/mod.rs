@@ -18,6 +18,9 @@ use std::time::{Duration, Instant};
 pub use self::error::BuildError;
 use self::source::Source;
 use self::work::Work;
+use quorate_base::version::Version;
+
+use crate::arch::Arch;
 use crate::cache;
 use crate::component::{Component, components};
 use crate::debian_root::DebianRoot;
@@ -26,13 +29,12 @@ use crate::go::{Go, Toolchain};
 use crate::manifest::{BundleId, FORMAT, FileEntry, IMAGE_REPOSITORY, Manifest, Origin};
 use crate::network_root::NetworkRoot;
 use crate::progress::{Outcome, Progress};
-use crate::version::{Arch, KubernetesVersion};
 
 /// The parameters of [`build`].
 #[derive(Debug, Clone)]
 pub struct BuildRequest<'a> {
     /// The Kubernetes version. The sources must have this minor version and pin exactly this patch version.
-    pub kubernetes: KubernetesVersion,
+    pub kubernetes: Version,
     /// The processor of the hosts. `None` means that of this machine.
     pub arch: Option<Arch>,
     /// The directory `bundle` of the repository. It has a subdirectory with `go.mod` and `go.sum` for each component.

@@ -35,7 +35,7 @@ impl<'a> Source<'a> {
                 is_prebuilt: true,
             });
         }
-        let (major, minor) = (request.kubernetes.major, request.kubernetes.minor);
+        let [major, minor, _] = request.kubernetes.0;
         // etcd stays the same for several minor versions of Kubernetes.
         let oldest = if component.name == "etcd" { 0 } else { minor };
         let lines = (oldest..=minor)

@@ -325,7 +325,7 @@ fn the_repository_has_sources_of_every_known_minor() {
     for asked in [
         "1.34.0", "1.34.3", "1.34.4", "1.35.4", "1.35.12", "1.36.3", "1.36.8", "1.37.3",
     ] {
-        let kubernetes: KubernetesVersion = asked.parse().unwrap();
+        let kubernetes: Version = asked.parse().unwrap();
         let request = BuildRequest {
             kubernetes,
             sources: &sources,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::BuildError;
 use super::source::{Source, copy, files_under};
+use crate::arch::Arch;
 use crate::component::{ImageRecipe, path};
 use crate::digest::{Content, Inputs, Sha256, hash_file};
 use crate::folder::{Folder, at};
@@ -12,7 +13,6 @@ use crate::go::{Go, GoBuild};
 use crate::image::{Entry, Image, Tree};
 use crate::manifest::{FileEntry, ImageRole, Role};
 use crate::network_root::{NetworkRoot, add_libraries};
-use crate::version::Arch;
 
 /// The version of the build process. Increase it when this program creates different bytes from the same inputs, so that old files are not reused.
 const RECIPE: &str = "2";

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
+use quorate_base::version::UnknownMinor;
 use quorate_http::HttpError;
 use thiserror::Error;
 
 use super::http::Url;
 use crate::digest::Sha256;
 use crate::folder::FolderError;
-use crate::version::UnknownMinor;
 
 /// Why a bundle could not be fetched. Control characters in text from a server are escaped.
 #[derive(Debug, Error)]

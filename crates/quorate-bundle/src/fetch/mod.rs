@@ -21,6 +21,10 @@ pub use self::error::FetchError;
 use self::http::{Client, Expected, Url};
 pub use self::programs::{KUBERNETES, fetch_programs};
 use self::registry::Registry;
+use quorate_base::releases::KubeadmTags;
+use quorate_base::version::Version;
+
+use crate::arch::Arch;
 use crate::component::{FLANNEL_OBJECTS, path};
 use crate::digest::{Content, Sha256};
 use crate::folder::{Folder, PARTIAL, at};
@@ -28,7 +32,6 @@ use crate::manifest::{
     BundleId, BundlePath, FORMAT, FileEntry, IMAGE_REPOSITORY, ImageRole, Manifest, Origin, Role,
 };
 use crate::progress::{Outcome, Progress};
-use crate::version::{Arch, KubeadmTags, KubernetesVersion};
 
 /// The tag of the Flannel image that [`FLANNEL_TEXT`] needs. A test compares it with the sources.
 const FLANNEL_TAG: &str = "v0.28.4";
@@ -42,7 +45,7 @@ const CHECKSUM_BYTES_MAX: u64 = 4 << 10;
 #[derive(Debug, Clone)]
 pub struct FetchRequest<'a> {
     /// The Kubernetes version.
-    pub kubernetes: KubernetesVersion,
+    pub kubernetes: Version,
     /// The architecture of the hosts.
     pub arch: Arch,
     /// The base URL, to which `/release/vX/bin/…` is appended: `http` or `https`, without credentials.

@@ -4,16 +4,18 @@ use std::{fs, path::Path, time::Instant};
 
 use ::http::header::HeaderMap;
 
+use quorate_base::version::Version;
+
 use super::{
     CHECKSUM_BYTES_MAX, FetchError, checksum,
     http::{Client, Expected, Url},
 };
 use crate::{
+    arch::Arch,
     component::components,
     digest::hash_file,
     folder::at,
     progress::{Outcome, Progress},
-    version::{Arch, KubernetesVersion},
 };
 
 /// The component whose programs these are.
@@ -26,7 +28,7 @@ pub const KUBERNETES: &str = "kubernetes";
 /// See [`FetchError`].
 pub async fn fetch_programs(
     mirror: &str,
-    kubernetes: KubernetesVersion,
+    kubernetes: Version,
     arch: Arch,
     folder: &Path,
     progress: &mut dyn FnMut(Progress),

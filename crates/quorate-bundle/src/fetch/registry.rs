@@ -11,9 +11,9 @@ use serde::Deserialize;
 
 use super::error::FetchError;
 use super::http::{Client, Expected, FILE_BYTES_MAX, Url, accept, text};
+use crate::arch::Arch;
 use crate::digest::{Content, Hashing, Sha256};
 use crate::image::Archive;
-use crate::version::Arch;
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";

@@ -5,11 +5,11 @@ pub mod cgroup;
 pub mod diagnostic;
 pub(crate) mod digest;
 pub mod families;
-pub mod image;
 pub mod name;
 pub mod proxies;
 pub mod secrets;
 pub mod seen;
 pub mod text;
-pub mod version;
 pub mod votes;
+
+pub use quorate_base::{image, version};

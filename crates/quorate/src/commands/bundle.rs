@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use quorate_base::version::Version;
 use quorate_bundle::{
     Arch, BuildError, BuildRequest, Bundle, DebianRoot, FetchError, FetchRequest, KUBERNETES,
-    KubernetesVersion, NetworkRootError, Prebuilt, Progress, Toolchain, build, fetch,
-    fetch_programs, list, show, verify, write_sources,
+    NetworkRootError, Prebuilt, Progress, Toolchain, build, fetch, fetch_programs, list, show,
+    verify, write_sources,
 };
 use quorate_plan::{Ensure, HostState, Plan, Step};
 
@@ -46,7 +47,7 @@ pub enum Command {
 pub struct BuildArguments {
     /// Kubernetes version.
     #[arg(long, value_name = "VERSION", default_value = "1.35.4")]
-    kubernetes: KubernetesVersion,
+    kubernetes: Version,
     /// Download Kubernetes' own programs from this server, such as https://dl.k8s.io, and compile only the other components.
     #[arg(long, value_name = "URL")]
     mirror: Option<String>,
@@ -85,7 +86,7 @@ pub struct FetchArguments {
     ca: Option<PathBuf>,
     /// Kubernetes version.
     #[arg(long, value_name = "VERSION", default_value = "1.35.4")]
-    kubernetes: KubernetesVersion,
+    kubernetes: Version,
     /// The hosts' CPU architecture: amd64 or arm64. Default: this machine's.
     #[arg(long, value_name = "ARCH", value_parser = processor)]
     arch: Option<Arch>,
@@ -110,7 +111,7 @@ pub struct PathArguments {
     path: Option<PathBuf>,
     /// Kubernetes version.
     #[arg(long, value_name = "VERSION", default_value = "1.35.4")]
-    kubernetes: KubernetesVersion,
+    kubernetes: Version,
 }
 
 /// Where to look.

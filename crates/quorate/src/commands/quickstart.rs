@@ -8,8 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use quorate_base::escape;
-use quorate_bundle::KubernetesVersion;
+use quorate_base::{escape, version::Version};
 
 use super::init::BUNDLED;
 use crate::{
@@ -51,7 +50,7 @@ pub struct Arguments {
     bundle: Option<PathBuf>,
     /// The Kubernetes version of a new bundle.
     #[arg(long, value_name = "VERSION", default_value = BUNDLED)]
-    kubernetes: KubernetesVersion,
+    kubernetes: Version,
     /// The server with Kubernetes' release. If it cannot be reached, Kubernetes is compiled.
     #[arg(long, value_name = "URL", default_value = "https://dl.k8s.io")]
     mirror: String,

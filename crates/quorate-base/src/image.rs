@@ -60,7 +60,7 @@ pub fn minor_version(reference: &str) -> Option<(u32, u32)> {
 
 /// The image that has `etcdutl` for an official image of etcd that lacks it.
 pub fn with_etcdutl(etcd: &str) -> Option<String> {
-    let (lacking, later) = quorate_base::releases::ETCDUTL_FROM;
+    let (lacking, later) = crate::releases::ETCDUTL_FROM;
     Some(canonical(&format!(
         "{}{later}",
         etcd.strip_suffix(lacking)?
