@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use super::{Judge, Problem, ProblemKind, names};
 use crate::{
     MemberId, NodeName, Observation,
-    derived::peer_links,
     derived::{
         health::{host_of, moved_member},
         next_boot::is_own,
+        peer_links,
         quorum::{Quorum, needed},
     },
     guard::{QUOTA_PERCENT_MAX, near_quota},
     observation::Member,
-    primitives::seen::Missing,
+    primitives::{address::peer_url, seen::Missing},
 };
 
 /// Whether etcd is known to accept no writes. A voter whose host does not respond to the operator may be healthy.
@@ -117,10 +117,7 @@ impl Judge<'_> {
     }
 
     fn member(&mut self, node: &NodeName, quorum: &Quorum) {
-        let url = format!(
-            "https://{}:2380",
-            self.intent.spec.control_plane[node].address
-        );
+        let url = peer_url(self.intent.spec.control_plane[node].address);
         if let Some(cluster) = self.seen.stray_cluster(node) {
             let others = self
                 .seen

@@ -11,6 +11,7 @@ use crate::{
     Goal, Intent, MemberId, Missing, NodeName, Observation, Seen,
     derived::quorum::{Quorum, needed},
     observation::{Member, Power, Sightings},
+    primitives::address::peer_url,
 };
 
 /// Number of consecutive checks that a host has to leave unanswered: one for a lost packet, one for a restart of its SSH daemon, and one more.
@@ -266,11 +267,9 @@ pub fn host_of(seen: &Observation, id: MemberId, member: &Member) -> Option<Node
             .host(node)
             .and_then(|facts| facts.machine.get().map(|machine| machine.addresses.clone()));
         addresses.is_ok_and(|addresses| {
-            addresses.iter().any(|address| {
-                member
-                    .peer_urls
-                    .contains(&format!("https://{address}:2380"))
-            })
+            addresses
+                .iter()
+                .any(|address| member.peer_urls.contains(&peer_url(*address)))
         })
     };
     let named = |node: &&NodeName| node.as_str() == member.name;
@@ -304,7 +303,7 @@ pub(crate) fn emptied_majority(seen: &Observation) -> Option<Vec<NodeName>> {
 pub fn member_of(intent: &Intent, quorum: &Quorum, node: &NodeName) -> Option<MemberId> {
     match intent.machine(node) {
         Some(machine) => {
-            let url = format!("https://{}:2380", machine.address);
+            let url = peer_url(machine.address);
             quorum.by_peer_url(&url).map(|(id, _)| id)
         }
         None => quorum
@@ -325,7 +324,7 @@ pub fn moved_member(intent: &Intent, quorum: &Quorum, node: &NodeName) -> Option
         .find(|(_, member)| member.name == node.as_str())?;
     let mut urls = intent
         .machines()
-        .map(|(_, machine, _)| format!("https://{}:2380", machine.address));
+        .map(|(_, machine, _)| peer_url(machine.address));
     (!urls.any(|url| member.peer_urls.contains(&url))).then_some(*id)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{MemberId, NodeName, Observation, Quorum};
+use crate::{MemberId, NodeName, Observation, Quorum, primitives::address::peer_url};
 
 /// The healthy voters, with their nodes.
 fn voters<'a>(seen: &'a Observation, quorum: &Quorum) -> Vec<(&'a NodeName, MemberId)> {
@@ -14,7 +14,7 @@ fn voters<'a>(seen: &'a Observation, quorum: &Quorum) -> Vec<(&'a NodeName, Memb
 fn is_stalled(seen: &Observation, quorum: &Quorum, from: &NodeName, to: MemberId) -> bool {
     let peers = seen.system(from).map(|system| &system.stalled_peers);
     peers.into_iter().flatten().any(|address| {
-        let member = quorum.by_peer_url(&format!("https://{address}:2380"));
+        let member = quorum.by_peer_url(&peer_url(*address));
         member.is_some_and(|(id, _)| id == to)
     })
 }

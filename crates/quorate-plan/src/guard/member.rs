@@ -14,7 +14,7 @@ use crate::{
     },
     intent::Acceptance,
     kubeadm::Peer,
-    primitives::seen::Missing,
+    primitives::{address::peer_url, seen::Missing},
     refusal::Refusal,
 };
 
@@ -160,7 +160,7 @@ fn joining_member(
 ) -> Result<Option<MemberId>, Refusal> {
     let machine = seen.host(node)?.machine.get()?;
     Ok(machine.addresses.iter().find_map(|address| {
-        let url = format!("https://{address}:2380");
+        let url = peer_url(*address);
         quorum.by_peer_url(&url).map(|(id, _)| id)
     }))
 }

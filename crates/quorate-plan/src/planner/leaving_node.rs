@@ -10,7 +10,7 @@ use crate::{
         quorum::Quorum,
     },
     observation::{HostFacts, Member},
-    primitives::seen::Missing,
+    primitives::{address::peer_url, seen::Missing},
     step::Reason,
 };
 
@@ -210,11 +210,9 @@ fn name_of(
     id: MemberId,
     member: &Member,
 ) -> Result<Option<NodeName>, Refusal> {
-    let known = intent.machines().find(|(_, machine, _)| {
-        member
-            .peer_urls
-            .contains(&format!("https://{}:2380", machine.address))
-    });
+    let known = intent
+        .machines()
+        .find(|(_, machine, _)| member.peer_urls.contains(&peer_url(machine.address)));
     if let Some((node, ..)) = known {
         return Ok(Some(node.clone()));
     }

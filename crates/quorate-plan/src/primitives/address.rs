@@ -19,13 +19,18 @@ pub struct Peer {
 impl Peer {
     /// The URL at which other etcd members reach it.
     pub fn peer_url(&self) -> String {
-        format!("https://{}:2380", self.address)
+        peer_url(self.address)
     }
 
     /// The URL at which etcd's clients reach it.
     pub fn client_url(&self) -> String {
         format!("https://{}:2379", self.address)
     }
+}
+
+/// The URL at which other etcd members reach the one with this address.
+pub fn peer_url(address: IpAddr) -> String {
+    format!("https://{address}:2380")
 }
 
 /// The stable name of the API, and its port.

@@ -8,7 +8,7 @@ use quorate_plan::{
     assessment::{Assessment, Health, Notice, ProblemKind, Support, pending},
     control_plane::timers::EtcdTimers,
     observation::EtcdView,
-    primitives::version::Version,
+    primitives::{address, version::Version},
     spec::{BalancerSpec, Role},
 };
 use serde::Serialize;
@@ -302,7 +302,7 @@ fn hosts(intent: &Intent, seen: &Observation) -> Table {
         "HOST", "ROLE", "ADDRESS", "ETCD", "SERVES", "NODE", "VERSION",
     ]);
     for (node, machine, role) in intent.spec.machines() {
-        let peer_url = format!("https://{}:2380", machine.address);
+        let peer_url = address::peer_url(machine.address);
         let (etcd, serves) = match role {
             Role::ControlPlane => (
                 etcd(&quorum, &peer_url, seen.host(node).is_ok()),
