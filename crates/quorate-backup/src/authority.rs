@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_base::sha256::Sha256;
 use quorate_plan::{
     backup::BackupDescription,
-    control_plane::{adopted::CERTIFICATES, settings::API_SERVER},
+    control_plane::{adopted::CERTIFICATES, pods::API_SERVER},
 };
 use x509_parser::pem::Pem;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     Acceptance, Goal, Intent, Observation, Place, Planning, Refusal, Status,
     assessment::{Assessment, Health, Next, Notice, NoticeKind, pending},
-    control_plane::settings::API_SERVER,
+    control_plane::pods::API_SERVER,
     observation::HostFacts,
     plan,
     refusal::RefusalCode,

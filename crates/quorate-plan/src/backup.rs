@@ -11,9 +11,7 @@ pub use crate::spec::schedule::BackupSummary;
 use crate::{
     NodeName, Spec,
     control_plane::{
-        kubeadm_config::KubeadmConfig,
-        manifest::Manifest,
-        settings::{API_SERVER, Settings},
+        kubeadm_config::KubeadmConfig, manifest::Manifest, pods::API_SERVER, settings::Settings,
     },
     primitives::version::Version,
     spec::schedule::BackupSchedule,

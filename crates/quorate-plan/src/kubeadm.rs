@@ -15,10 +15,13 @@ pub use crate::primitives::address::Peer;
 use crate::{
     ClusterName,
     control_plane::{
-        adopted::{self, Adopted},
+        adopted::{
+            Adopted, {self},
+        },
         inheritance::KUBELET,
         kube_vip::KubeVip,
-        settings::{API_SERVER, ByHand, Settings, kubelet::Fields, proxy::ProxyMode},
+        pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+        settings::{ByHand, Settings, kubelet::Fields, proxy::ProxyMode},
         timers::TimerFlags,
     },
     observation::{Arguments, Kubelet, MachineKind},
@@ -155,7 +158,7 @@ impl ClusterSettings {
 
     /// The image repository of the control-plane components, which they all have in common.
     fn image_repository(&self) -> &str {
-        Image::of(self.image("kube-apiserver")).repository
+        Image::of(self.image(API_SERVER)).repository
     }
 
     /// The image that kubeadm writes into the manifest of a control-plane component. `None`: the bundle has no image with that name.
@@ -264,8 +267,8 @@ impl ClusterSettings {
         }
         out.push_str(&self.by_hand.lines(self.extra.of(API_SERVER), "  "));
         for (key, pod) in [
-            ("controllerManager", "kube-controller-manager"),
-            ("scheduler", "kube-scheduler"),
+            ("controllerManager", CONTROLLER_MANAGER),
+            ("scheduler", SCHEDULER),
         ] {
             let lines = self.extra.of(pod).lines("  ");
             if !lines.is_empty() {

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorate_base::{releases::OFFICIAL_ETCD, version::Version};
-use quorate_plan::primitives::image::canonical;
+use quorate_plan::{
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    primitives::image::canonical,
+};
 
 use crate::{exit::Exit, failure::Failure};
 
@@ -37,9 +40,9 @@ pub fn images(kubernetes: &str, repository: &str) -> Result<BTreeMap<String, Str
         _ => tags.etcd,
     };
     let roles = [
-        ("kube-apiserver", tag.as_str()),
-        ("kube-controller-manager", tag.as_str()),
-        ("kube-scheduler", tag.as_str()),
+        (API_SERVER, tag.as_str()),
+        (CONTROLLER_MANAGER, tag.as_str()),
+        (SCHEDULER, tag.as_str()),
         ("kube-proxy", tag.as_str()),
         ("etcd", etcd),
         ("coredns", tags.coredns),

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_plan::{
     NodeName,
     backup::{BackupDescription, BackupSummary, Layout, StoredMember},
-    control_plane::{certificates::SERVING, settings::API_SERVER},
-    derived::dry_run::FILES,
+    control_plane::{
+        certificates::SERVING,
+        pods::{API_SERVER, STATIC_PODS},
+    },
     observation::{HostFacts, HostReport, KubeadmConfig},
     primitives::version::Version,
     state::ADOPTED,
@@ -27,7 +29,7 @@ pub(super) async fn describe(
 ) -> Result<BackupDescription, ActionError> {
     let facts = &report.facts;
     let mut manifests = facts.manifests.get()?.clone();
-    manifests.retain(|name, _| FILES.contains(&name.as_str()));
+    manifests.retain(|name, _| STATIC_PODS.contains(&name.as_str()));
     for manifest in manifests.values_mut() {
         manifest.added_mounts.clear();
         manifest.container = Default::default();

@@ -9,7 +9,7 @@ use std::{
 
 use quorate_backup::{archive, authority};
 use quorate_plan::{
-    control_plane::{adopted::CERTIFICATES, encryption::Encryption, settings::API_SERVER},
+    control_plane::{adopted::CERTIFICATES, encryption::Encryption, pods::API_SERVER},
     observation::Manifest,
 };
 use serde_json::Value;

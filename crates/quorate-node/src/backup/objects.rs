@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 use prost::Message;
 use quorate_etcd::{Client, KeyValue};
-use quorate_plan::{NodeName, control_plane::settings::API_SERVER, observation::Manifest};
+use quorate_plan::{NodeName, control_plane::pods::API_SERVER, observation::Manifest};
 use serde_json::Value;
 use zeroize::Zeroizing;
 

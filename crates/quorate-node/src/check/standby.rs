@@ -8,7 +8,11 @@ use std::{
 use futures_util::future::join_all;
 use quorate_base::timeouts::scaled;
 use quorate_kube::{Client, KubeError, Request};
-use quorate_plan::{NodeName, observation::Standby};
+use quorate_plan::{
+    NodeName,
+    control_plane::pods::{CONTROLLER_MANAGER, SCHEDULER},
+    observation::Standby,
+};
 use serde_json::Value;
 
 use super::{ANSWER_WITHIN, LABEL, line, pods::last_warning};
@@ -76,7 +80,7 @@ pub(crate) fn without_lease(paths: &Paths) -> BTreeMap<String, String> {
             lease_error(&last_log(paths, name)?, utc::now_ms())?,
         ))
     };
-    ["kube-controller-manager", "kube-scheduler"]
+    [CONTROLLER_MANAGER, SCHEDULER]
         .into_iter()
         .filter_map(of)
         .collect()

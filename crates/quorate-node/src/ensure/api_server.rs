@@ -13,7 +13,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate_plan::control_plane::settings::API_SERVER;
+use quorate_plan::control_plane::pods::API_SERVER;
 use tokio::{net::TcpStream, time::sleep};
 
 use super::{ANSWER_WITHIN, Work, apiserver, own_api};

@@ -6,7 +6,7 @@ use quorate_base::file;
 use quorate_kube::{Client, PatchKind};
 use quorate_plan::{
     HostState, Permit, Refusal,
-    control_plane::{certificates::ETCD, inheritance::KUBELET, settings::API_SERVER},
+    control_plane::{certificates::ETCD, inheritance::KUBELET, pods::API_SERVER},
     derived::cas::{DUE_DAYS, VALID_DAYS, locks_out_etcd},
     observation::Unloaded,
     state,

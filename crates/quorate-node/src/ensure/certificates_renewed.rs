@@ -15,7 +15,7 @@ use nix::{
 };
 use quorate_plan::{
     Permit,
-    control_plane::{adopted::api_versions::WRITTEN, kube_vip},
+    control_plane::{adopted::api_versions::WRITTEN, kube_vip, pods::API_SERVER},
     kubeadm::Peer,
     primitives::version::Version,
     state,
@@ -212,14 +212,7 @@ async fn config(work: &Work<'_>, node: &Peer) -> String {
         node.name.as_str()
     );
     // In an upgrade, the cluster file is ahead of the installed kubeadm.
-    let running = || {
-        Version::of_image(
-            &facts::manifests(work.paths)
-                .ok()?
-                .get("kube-apiserver")?
-                .image,
-        )
-    };
+    let running = || Version::of_image(&facts::manifests(work.paths).ok()?.get(API_SERVER)?.image);
     let version = running().map_or_else(
         || work.claim.intent.spec.kubernetes.clone(),
         |version| version.to_string(),

@@ -1,6 +1,10 @@
 //! Ensures that the static pod manifests of API server, controller manager and scheduler exist, as kubeadm renders them.
 
-use quorate_plan::{Permit, control_plane::inheritance::KUBELET, state};
+use quorate_plan::{
+    Permit,
+    control_plane::{inheritance::KUBELET, pods::KUBERNETES_PODS},
+    state,
+};
 
 use super::{Act, TOOL_WITHIN, Work};
 use crate::{
@@ -8,13 +12,6 @@ use crate::{
     kubernetes::kubeadm::{Extra, Kubeadm},
     system::durable,
 };
-
-/// The order in which they are written. The other two wait for the API server anyway.
-const COMPONENTS: [&str; 3] = [
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 
 impl Act for state::ControlPlane {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
@@ -25,10 +22,10 @@ impl Act for state::ControlPlane {
         let manifests = kubeadm.manifests(&["control-plane", "all"]).await?;
         crate::kubernetes::settings::write_files(work.paths, &settings.extra)?;
         // The kubelet's arguments are among them, because other nodes inherit from one that has an API server.
-        let names = [COMPONENTS.as_slice(), &[KUBELET]].concat();
+        let names = [KUBERNETES_PODS.as_slice(), &[KUBELET]].concat();
         crate::kubernetes::settings::record(work.paths, &settings.extra, &names)?;
         super::kube_vip::install(work.paths, settings, node)?;
-        for name in COMPONENTS {
+        for name in KUBERNETES_PODS {
             let text = manifests.get(name).ok_or_else(|| rendered_nothing(name))?;
             durable::write_if_different(&work.paths.manifest(name), text.as_bytes(), 0o600)?;
         }

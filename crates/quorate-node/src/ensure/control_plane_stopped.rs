@@ -1,7 +1,11 @@
 //! Ensures that API server, controller manager and scheduler of this host have ended, by archiving their manifests. etcd continues to run: a later
 //! step removes its member from the cluster.
 
-use quorate_plan::{Permit, state};
+use quorate_plan::{
+    Permit,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    state,
+};
 
 use super::{Act, Work, required};
 use crate::{
@@ -13,9 +17,9 @@ use crate::{
 
 /// The order in which they stop. The API server is first, so that it accepts no requests while the others give up their leader election leases.
 const COMPONENTS: [(&str, u16); 3] = [
-    ("kube-apiserver", 6443),
-    ("kube-controller-manager", 10257),
-    ("kube-scheduler", 10259),
+    (API_SERVER, 6443),
+    (CONTROLLER_MANAGER, 10257),
+    (SCHEDULER, 10259),
 ];
 
 impl Act for state::ControlPlaneStopped {

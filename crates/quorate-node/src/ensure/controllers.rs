@@ -4,13 +4,16 @@ use std::sync::OnceLock;
 
 use quorate_base::utc;
 use quorate_kube::Client;
-use quorate_plan::observation::Manifest;
+use quorate_plan::{
+    control_plane::pods::{CONTROLLER_MANAGER, SCHEDULER},
+    observation::Manifest,
+};
 use serde_json::Value;
 
 use super::{ANSWER_WITHIN, TOOL_WITHIN, Work};
 use crate::{error::ActionError, facts, system::shown};
 
-const COMPONENTS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
+const COMPONENTS: [&str; 2] = [CONTROLLER_MANAGER, SCHEDULER];
 
 /// A new leader fills its caches before it acts, and publishes no sign of that.
 const STARTS_WITHIN_MS: u64 = 4000;

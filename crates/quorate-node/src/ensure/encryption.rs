@@ -8,7 +8,7 @@ use quorate_plan::{
     backup::BackupDescription,
     control_plane::{
         encryption::{FIRST_KEY, FLAG, Pass},
-        settings::API_SERVER,
+        pods::API_SERVER,
     },
     derived::encryption::merges,
     observation::{KeyChange, Manifest},

@@ -1,7 +1,7 @@
 //! Ensures that the `kubernetes` service does not contain these addresses. Every API server renews a lease for its own address, and the running ones
 //! add each address with a lease to the service. After a lease is deleted, its address disappears within ten seconds.
 
-use quorate_plan::{Permit, state};
+use quorate_plan::{Permit, control_plane::pods::API_SERVER, state};
 use std::net::IpAddr;
 
 use super::{ANSWER_WITHIN, Act, Work, own_api};
@@ -33,7 +33,7 @@ impl Act for state::EndpointRemoved {
                 "plan again",
             ));
         }
-        let prefix = flag_of(facts.manifests.get()?, "kube-apiserver", "etcd-prefix");
+        let prefix = flag_of(facts.manifests.get()?, API_SERVER, "etcd-prefix");
         let etcd = clients::etcd(work.paths, clients::LOCAL_ETCD)?;
         for address in addresses {
             let key = lease_key(prefix.unwrap_or(ETCD_PREFIX), address);

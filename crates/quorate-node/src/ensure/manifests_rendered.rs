@@ -1,7 +1,7 @@
 //! Ensures that kubeadm has rendered this host's static pod manifests as for a join, without installing them. The relevant parts are stored in
 //! memory, and compared with the manifests of running control-plane nodes.
 
-use quorate_plan::{Permit, observation::DryRun, state};
+use quorate_plan::{Permit, control_plane::pods::STATIC_PODS, observation::DryRun, state};
 
 use super::{Act, TOOL_WITHIN, Work, control_plane::rendered_nothing};
 use crate::{
@@ -10,14 +10,6 @@ use crate::{
     kubernetes::kubeadm::{Extra, Kubeadm},
     system::durable,
 };
-
-/// All static pods of a control-plane node.
-const COMPONENTS: [&str; 4] = [
-    "etcd",
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 
 impl Act for state::ManifestsRendered {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
@@ -36,7 +28,7 @@ impl Act for state::ManifestsRendered {
             // In clusters that Quorate created, all kubelets have the same arguments.
             kubelet: settings.adopted.as_ref().map(|_| settings.kubelet()),
         };
-        for name in COMPONENTS {
+        for name in STATIC_PODS {
             let text = rendered.get(name).ok_or_else(|| rendered_nothing(name))?;
             let manifest = facts::parse_manifest(&work.paths.manifest(name), text)?;
             dry_run.manifests.insert(name.to_owned(), manifest);

@@ -128,8 +128,11 @@ use std::{
 use quorate_base::timeouts::scaled;
 use quorate_kube::{Client, FieldManager, PatchKind};
 use quorate_plan::{
-    Admitted, Claim, HostState, NodeName, Observation, Sealed, control_plane::change::Permit,
-    kubeadm::Peer, observation::Receipt, refusal::Refusal,
+    Admitted, Claim, HostState, NodeName, Observation, Sealed,
+    control_plane::{change::Permit, pods::API_SERVER},
+    kubeadm::Peer,
+    observation::Receipt,
+    refusal::Refusal,
 };
 use serde_json::json;
 use tokio::{sync::mpsc::UnboundedSender, time::sleep};
@@ -300,7 +303,7 @@ fn own_api(work: &Work<'_>) -> Result<Client, ActionError> {
 
 /// A client that works on every node: [`own_api`], or on a worker one with the rights of its kubelet.
 async fn node_api(work: &Work<'_>) -> Result<Client, ActionError> {
-    match work.paths.manifest("kube-apiserver").exists() {
+    match work.paths.manifest(API_SERVER).exists() {
         true => own_api(work),
         false => clients::through_endpoint(work.paths, work.tools, "kubelet.conf").await,
     }

@@ -13,7 +13,7 @@ use quorate_plan::{
     Permit,
     control_plane::{
         encryption::{Encryption, IDENTITY, Pass, own_key},
-        settings::API_SERVER,
+        pods::API_SERVER,
     },
     state,
 };

@@ -8,10 +8,14 @@ use std::path::{Path, PathBuf};
 use quorate_backup::archive;
 use quorate_plan::{
     Goal, Missing, Permit, Refusal,
-    control_plane::restore::{Restore, RestorePhase, RestoreRecord},
-    derived::dry_run::FILES,
+    control_plane::{
+        pods::STATIC_PODS,
+        restore::{Restore, RestorePhase, RestoreRecord},
+    },
     observation::Manifest,
-    state::{self, initial_cluster},
+    state::{
+        initial_cluster, {self},
+    },
 };
 
 use super::{Act, Work, cas, encryption, etcd_member, kubelet, own_api, required};
@@ -140,7 +144,7 @@ impl Act for state::RestoreStopped {
 async fn stop_control_plane(work: &Work<'_>) -> Result<(), ActionError> {
     work.wait("the control plane to stop", || async {
         let mut left = Vec::new();
-        for name in FILES.into_iter().rev() {
+        for name in STATIC_PODS.into_iter().rev() {
             for id in containers::of(work.tools, name, work.node)
                 .await
                 .map_err(|error| shown::chain(&error))?
@@ -154,7 +158,7 @@ async fn stop_control_plane(work: &Work<'_>) -> Result<(), ActionError> {
         let processes = [2379, 2380, 6443]
             .into_iter()
             .filter_map(|port| listening.remove(&port));
-        left.extend(processes.filter(|process| FILES.contains(&process.as_str())));
+        left.extend(processes.filter(|process| STATIC_PODS.contains(&process.as_str())));
         match left.is_empty() {
             true => Ok(()),
             false => Err(format!("still running: {}", left.join(", "))),

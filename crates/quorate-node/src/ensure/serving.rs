@@ -1,6 +1,6 @@
 //! Ensures that etcd and the API server of this host serve: etcd reaches a quorum, and `/readyz` returns ok.
 
-use quorate_plan::{Permit, state};
+use quorate_plan::{Permit, control_plane::pods::API_SERVER, state};
 
 use super::{ANSWER_WITHIN, Act, Work, apiserver, kubelet_exits};
 use crate::{
@@ -69,7 +69,7 @@ pub(super) async fn with_logs(paths: &Paths, tools: &Tools, err: ActionError) ->
     else {
         return err;
     };
-    for component in ["etcd", "kube-apiserver"] {
+    for component in ["etcd", API_SERVER] {
         match log(paths, component) {
             Some(log) => seen.push_str(&format!("\nlast lines of {component}:\n{log}")),
             None => {

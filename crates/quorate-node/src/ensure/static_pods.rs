@@ -8,7 +8,8 @@ use std::{
 };
 
 use quorate_plan::{
-    control_plane::settings::API_SERVER, derived::dry_run::FILES, observation::StaticPod,
+    control_plane::pods::{API_SERVER, STATIC_PODS},
+    observation::StaticPod,
 };
 use tokio::net::TcpStream;
 
@@ -86,7 +87,7 @@ pub(super) async fn switch(work: &Work<'_>, texts: &Manifests) -> Result<(), Act
         api_server::end(work).await?;
     }
     // Each component exits while those before it are down.
-    for pod in FILES {
+    for pod in STATIC_PODS {
         let old = match replaced.get(pod) {
             Some((old_digest, old)) if digest(&read(work, pod)?) != *old_digest => old.clone(),
             None if pod != "etcd" && pod != API_SERVER => continue,
@@ -153,7 +154,7 @@ pub(super) async fn wait_until_healthy(
 
 /// Checks that all static pods run, that etcd reaches a quorum, and that the API server is ready.
 pub(super) async fn are_healthy(work: &Work<'_>) -> Result<(), String> {
-    for pod in FILES {
+    for pod in STATIC_PODS {
         let named = |error| format!("{pod}: {error}");
         health(work, pod).await.map_err(named)?;
     }

@@ -10,9 +10,9 @@ use quorate_plan::{
     Permit,
     control_plane::{
         inheritance::{KUBELET, KUBELET_CONFIGURATION},
+        pods::{API_SERVER, STATIC_PODS},
         settings::Settings,
     },
-    derived::dry_run::FILES,
     kubeadm::Peer,
     state,
 };
@@ -50,7 +50,7 @@ impl Act for state::Tuned {
             let texts = kubelet::edited(work, old, new)?;
             change(&self.settings, work, texts, kubelet::store(work, old, new)).await?;
         }
-        if !work.paths.manifest("kube-apiserver").exists() {
+        if !work.paths.manifest(API_SERVER).exists() {
             return Ok(());
         }
         settings::write_files(work.paths, &self.settings)?;
@@ -120,7 +120,10 @@ async fn roll_back(work: &Work<'_>, previous: &Previous<'_>) -> Result<(), Actio
         Cause::Upgrade(_) => return Ok(()),
     };
     let mut texts = Texts::new();
-    for name in FILES.into_iter().chain([KUBELET, KUBELET_CONFIGURATION]) {
+    for name in STATIC_PODS
+        .into_iter()
+        .chain([KUBELET, KUBELET_CONFIGURATION])
+    {
         let text = previous.text(&file_of(work.paths, name))?;
         texts.extend(text.map(|text| (name.to_owned(), text)));
     }
@@ -149,7 +152,7 @@ async fn manifests(
     applied: &Settings,
 ) -> Result<Texts, ActionError> {
     let mut texts = Texts::new();
-    for pod in FILES {
+    for pod in STATIC_PODS {
         let (file, text) = (work.paths.manifest(pod), read(work, pod)?);
         let unusable = || FileError::senseless(&file, "its first container has no `command`");
         let mut wanted = yaml::parse(&text).ok_or_else(unusable)?;

@@ -5,6 +5,7 @@ use quorate_plan::{
     Permit,
     control_plane::{
         inheritance::KUBELET,
+        pods::API_SERVER,
         settings::{kubelet::Fields, node::NodeSettings},
     },
     kubeadm::{ClusterSettings, Peer},
@@ -84,7 +85,7 @@ async fn record_taints(state: &state::Worker, work: &Work<'_>) -> Result<(), Act
 async fn clear(work: &Work<'_>) -> Result<(), ActionError> {
     let bootstrap = work.paths.kubernetes("bootstrap-kubelet.conf");
     let ca = work.paths.pki("ca.crt");
-    if work.paths.pki("ca.key").exists() || work.paths.manifest("kube-apiserver").exists() {
+    if work.paths.pki("ca.key").exists() || work.paths.manifest(API_SERVER).exists() {
         return Err(ActionError::new(
             "this host is a control-plane node: it has a certificate authority or an API server",
             "remove it from the control plane first",

@@ -15,8 +15,9 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Refusal,
-    control_plane::certificates::{
-        KUBELET, Question, Reply, SERVING, SignedCertificate, signable, stem,
+    control_plane::{
+        certificates::{KUBELET, Question, Reply, SERVING, SignedCertificate, signable, stem},
+        pods::CONTROLLER_MANAGER,
     },
     state::CertificatesInstalled,
 };
@@ -33,7 +34,7 @@ use crate::{
 use leaf::Leaf;
 
 /// The kubeconfig whose change restarts the controller manager.
-const CONTROLLER_MANAGER: &str = "controller-manager.conf";
+const CONTROLLER_MANAGER_CONF: &str = "controller-manager.conf";
 
 /// Creates requests, or checks signed certificates. Changes nothing.
 ///
@@ -89,15 +90,15 @@ pub(crate) fn reply(paths: &Paths, question: &Question) -> Result<Reply, ActionE
             }
         }
     }
-    if reply.accepted.contains_key(CONTROLLER_MANAGER)
+    if reply.accepted.contains_key(CONTROLLER_MANAGER_CONF)
         && let Some(key) = missing_signing_key(paths)?
     {
-        reply.accepted.remove(CONTROLLER_MANAGER);
+        reply.accepted.remove(CONTROLLER_MANAGER_CONF);
         let why = format!(
             "the controller manager would not start again: its --cluster-signing-key-file is {key}, which does not exist"
         );
         let why = shown::line(&why);
-        reply.rejected.insert(CONTROLLER_MANAGER.into(), why);
+        reply.rejected.insert(CONTROLLER_MANAGER_CONF.into(), why);
     }
     Ok(reply)
 }
@@ -114,7 +115,7 @@ fn decoded(offered: &[String]) -> Result<Vec<CertificateDer<'static>>, String> {
 /// The key with which the controller manager is to sign, if it was removed. A running controller manager does not notice that.
 fn missing_signing_key(paths: &Paths) -> Result<Option<String>, ActionError> {
     let manifests = facts::manifests(paths)?;
-    let (component, flag) = ("kube-controller-manager", "cluster-signing-key-file");
+    let (component, flag) = (CONTROLLER_MANAGER, "cluster-signing-key-file");
     let key = clients::flag_of(&manifests, component, flag);
     // Other folders of the host may have another path in the pod.
     let key = key.filter(|key| key.starts_with("/etc/kubernetes/pki/"));

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use quorate_kube::{Client, KubeError};
 use quorate_plan::{
     Missing, Seen,
-    control_plane::adopted::Adopted,
+    control_plane::{adopted::Adopted, pods::API_SERVER},
     observation::{ApiView, ConversionLook, KubeadmConfig, Manifest, Readyz, Stored, Workload},
     state::ADOPTED,
 };
@@ -45,7 +45,7 @@ pub(super) async fn look(
     reads_objects: bool,
 ) -> Seen<Option<ApiView>> {
     let address = match manifests.get() {
-        Ok(manifests) if manifests.contains_key("kube-apiserver") => {
+        Ok(manifests) if manifests.contains_key(API_SERVER) => {
             clients::apiserver_address(manifests)
         }
         Ok(_) => return Seen::now(None),
@@ -62,7 +62,7 @@ pub(super) async fn look(
     }
     let is_direct = manifests
         .get()
-        .is_ok_and(|manifests| webhooks::are_called_directly(&manifests["kube-apiserver"]));
+        .is_ok_and(|manifests| webhooks::are_called_directly(&manifests[API_SERVER]));
     let within = overload::limit(API_WITHIN + overload::extra());
     let looked = timeout(within, async {
         tokio::select! {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate_etcd::{Hello, answers};
-use quorate_plan::{Seen, observation::LARGE_PACKETS_LOST};
+use quorate_plan::{Seen, control_plane::pods::API_SERVER, observation::LARGE_PACKETS_LOST};
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::system::{interfaces, paths::Paths};
@@ -28,7 +28,7 @@ pub(super) async fn look(
 ) -> Seen<BTreeMap<SocketAddr, String>> {
     // A worker does not use these ports, and a firewall may block them for it.
     let is_worker =
-        paths.kubernetes("kubelet.conf").exists() && !paths.manifest("kube-apiserver").exists();
+        paths.kubernetes("kubelet.conf").exists() && !paths.manifest(API_SERVER).exists();
     if is_worker {
         return Seen::now(BTreeMap::new());
     }

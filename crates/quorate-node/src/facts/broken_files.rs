@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use quorate_plan::{
-    derived::dry_run::FILES,
+    control_plane::pods::STATIC_PODS,
     observation::{BrokenFile, FileFault, FileKind},
 };
 use serde_json::Value;
@@ -57,7 +57,8 @@ pub(crate) fn look(paths: &Paths) -> Result<BTreeMap<String, BrokenFile>, FileEr
         return Ok(check.found);
     }
     let is_guarded = exists(&paths.state("etcd-member.json"));
-    let is_control_plane = is_guarded || FILES.iter().any(|name| exists(&paths.manifest(name)));
+    let is_control_plane =
+        is_guarded || STATIC_PODS.iter().any(|name| exists(&paths.manifest(name)));
     if is_guarded {
         check.present(GUARD)?;
     }
@@ -193,7 +194,7 @@ impl Check<'_> {
     /// Checks the manifests and the owner's files that they name. Returns all their flags.
     fn manifests(&mut self) -> Result<Vec<String>, FileError> {
         let mut flags = Vec::new();
-        for name in FILES {
+        for name in STATIC_PODS {
             let (path, mut parsed) = (self.paths.manifest(name), None);
             let fault = usable::fault(&path, |bytes| {
                 parsed = manifests::parse(&path, &String::from_utf8_lossy(bytes)).ok();

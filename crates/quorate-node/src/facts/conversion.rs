@@ -10,6 +10,7 @@ use std::{
 use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Missing, Seen,
+    control_plane::pods::API_SERVER,
     observation::{
         Backup, EndpointAnswer, EndpointName, HostConversion, Look, Manifest, Readyz, Receipt,
     },
@@ -230,7 +231,7 @@ async fn kubeadm(
     session_cache: &SessionCache,
 ) -> Seen<Option<String>> {
     // kubeadm's version does not matter on a worker, and starting kubeadm takes longer than collecting all other facts.
-    if !paths.manifest("kube-apiserver").exists() {
+    if !paths.manifest(API_SERVER).exists() {
         return Seen::now(None);
     }
     let ask = || async {

@@ -3,8 +3,10 @@
 use std::{fs, io, path::Path};
 
 use quorate_plan::{
-    control_plane::kube_vip::{KubeVip, NAME},
-    derived::dry_run::FILES,
+    control_plane::{
+        kube_vip::{KubeVip, NAME},
+        pods::STATIC_PODS,
+    },
     primitives::image::Image,
 };
 use serde_json::{Value, json};
@@ -32,7 +34,7 @@ pub(crate) fn look(paths: &Paths) -> Option<KubeVip> {
         .filter(|file| !file.file_name().to_string_lossy().starts_with('.'))
         .map(|file| file.path())
         .collect();
-    files.retain(|file| FILES.iter().all(|name| *file != paths.manifest(name)));
+    files.retain(|file| STATIC_PODS.iter().all(|name| *file != paths.manifest(name)));
     files.sort();
     let interface = || {
         interfaces::interface_of(clients::apiserver_address(&super::manifests(paths).ok()?)?.ip())

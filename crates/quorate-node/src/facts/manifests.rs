@@ -12,7 +12,7 @@ use std::{
 use quorate_base::sha256::Sha256;
 use quorate_plan::{
     Seen,
-    derived::dry_run::FILES,
+    control_plane::pods::STATIC_PODS,
     observation::{Manifest, ManifestFault},
     primitives::secrets,
 };
@@ -111,7 +111,7 @@ pub(super) fn look(paths: &Paths) -> Result<Pods, FileError> {
         if name.starts_with('.') {
             continue;
         }
-        let own = FILES
+        let own = STATIC_PODS
             .into_iter()
             .find(|own| name.strip_suffix(".yaml") == Some(own));
         let pod = durable::read_text(&path)
@@ -218,8 +218,7 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Manifest, FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kubernetes::clients::flag_of;
-    use crate::testing;
+    use crate::{kubernetes::clients::flag_of, testing};
 
     const ETCD: &str = "apiVersion: v1
 kind: Pod
@@ -391,7 +390,7 @@ spec:
         fs::create_dir(machine.paths.kubernetes("manifests/old")).unwrap();
 
         let pods = Seen::now(look(&machine.paths).unwrap());
-        let seen = known(&pods, &FILES);
+        let seen = known(&pods, &STATIC_PODS);
         let seen = seen.get().unwrap();
         let names: Vec<&str> = seen.keys().map(String::as_str).collect();
         assert_eq!(names, ["cache.json", "etcd", "kms"]);
@@ -446,7 +445,7 @@ spec:
             "{missing}"
         );
         assert!(known(&pods, &["kube-apiserver"]).get().is_ok());
-        assert!(known(&pods, &FILES).get().is_err());
+        assert!(known(&pods, &STATIC_PODS).get().is_err());
         assert!(manifests(&machine.paths).is_err());
     }
 }

@@ -59,7 +59,7 @@ use std::{
 
 use quorate_plan::{
     Missing, Seen,
-    derived::dry_run::FILES,
+    control_plane::pods::{API_SERVER, STATIC_PODS},
     observation::{Bootstrap, DryRun, HostFacts, HostMark, HostReport, Look, StaticPod},
     primitives::seen::Why,
 };
@@ -78,8 +78,9 @@ use crate::{
     },
 };
 
-pub(crate) use api::{UPLOADED_CERTS, endpoints, own_tokens, readiness as api_of};
-pub(crate) use api::{adopted, parse_kubeadm_config};
+pub(crate) use api::{
+    UPLOADED_CERTS, adopted, endpoints, own_tokens, parse_kubeadm_config, readiness as api_of,
+};
 pub(crate) use balancer::binary_of_unit;
 pub(crate) use cluster_dns::{DNS, DRAINED, DnsPods, dns_constraint, dns_pods, own_dns_constraint};
 pub(crate) use conversion::{
@@ -199,10 +200,10 @@ async fn collect(
     let tools = Tools::default();
     // The manifests show where etcd and the API server listen. They are the only fact that others depend on.
     let pods = blocking("static pod manifests", paths, manifests::look).await;
-    let manifests = manifests::known(&pods, &FILES);
+    let manifests = manifests::known(&pods, &STATIC_PODS);
     let manifest_faults = manifests::faults(&pods);
     let with_etcd = manifests::known(&pods, &["etcd"]);
-    let with_api = manifests::known(&pods, &["kube-apiserver"]);
+    let with_api = manifests::known(&pods, &[API_SERVER]);
     let stays_leaderless =
         Box::pin(control_plane::stays_leaderless(&with_etcd, session_cache)).await;
     // A controller that starts without an API listens, and does not respond.
@@ -264,7 +265,7 @@ async fn collect(
         blocking("the files for the next boot", paths, broken_files::look),
     );
     let etcd = static_pods::with_cause(etcd, &static_pods, "etcd");
-    let api = static_pods::with_cause(api, &static_pods, "kube-apiserver");
+    let api = static_pods::with_cause(api, &static_pods, API_SERVER);
     let sharing = shared_address::with_unit(sharing, &units);
     let balancer = balancer::with_unit(balancer, &units);
     let Files {
@@ -379,7 +380,7 @@ pub(crate) async fn report_for_planning(
 /// Whether the control plane's static pods run now.
 pub(crate) async fn static_pods(paths: &Paths, tools: &Tools) -> Seen<BTreeMap<String, StaticPod>> {
     let pods = blocking("static pod manifests", paths, manifests::look).await;
-    static_pods::look(paths, tools, &manifests::known(&pods, &FILES)).await
+    static_pods::look(paths, tools, &manifests::known(&pods, &STATIC_PODS)).await
 }
 
 /// Facts that only come from files and `/proc`.

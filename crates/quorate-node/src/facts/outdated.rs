@@ -3,16 +3,18 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
+use quorate_plan::control_plane::pods::{CONTROLLER_MANAGER, SCHEDULER};
+
 use crate::system::{beneath, durable::FileError, paths::Paths, process::Process};
 
 /// The components, their process names, which the kernel cuts off after 15 characters, and their kubeconfigs.
 const COMPONENTS: [(&str, &str, &str); 2] = [
     (
-        "kube-controller-manager",
+        CONTROLLER_MANAGER,
         "kube-controller",
         "controller-manager.conf",
     ),
-    ("kube-scheduler", "kube-scheduler", "scheduler.conf"),
+    (SCHEDULER, SCHEDULER, "scheduler.conf"),
 ];
 
 /// The running components by name, with their process IDs. The second value is true if the process started before its kubeconfig was written.

@@ -14,6 +14,7 @@ use std::{
 use futures_util::future::join_all;
 use quorate_plan::{
     Missing, Seen,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
     observation::{Manifest, StaticPod},
     primitives::{secrets, seen::Why},
 };
@@ -31,10 +32,7 @@ use crate::{
 };
 
 /// Components with `/healthz` on a separate port: the manifest's name, and the default port.
-const CONTROLLERS: [(&str, u16); 2] = [
-    ("kube-controller-manager", 10257),
-    ("kube-scheduler", 10259),
-];
+const CONTROLLERS: [(&str, u16); 2] = [(CONTROLLER_MANAGER, 10257), (SCHEDULER, 10259)];
 
 /// The address on which etcd listens on every control-plane node that kubeadm set up.
 const LOCAL_ETCD: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
@@ -75,7 +73,7 @@ pub(super) async fn look(
     let api = clients::apiserver_address(manifests);
     let mut probes = vec![
         ("etcd", Probe::Connects(Some(LOCAL_ETCD))),
-        ("kube-apiserver", Probe::Connects(api)),
+        (API_SERVER, Probe::Connects(api)),
     ];
     for (name, port) in CONTROLLERS {
         if let Some(manifest) = manifests.get(name) {

@@ -10,7 +10,7 @@ use std::{
 
 use quorate_etcd::{Client as Etcd, Timeouts, Tls};
 use quorate_kube::{Client as Kube, KubeError, Kubeconfig, Reason};
-use quorate_plan::observation::Manifest;
+use quorate_plan::{control_plane::pods::API_SERVER, observation::Manifest};
 
 use crate::{
     error::ActionError,
@@ -164,10 +164,10 @@ pub(crate) fn of_any_name(ca: PathBuf, address: SocketAddr) -> Result<Kube, Acti
 
 /// The address of this host's API server according to its manifest. `None`: the manifest is missing or has no address.
 pub(crate) fn apiserver_address(manifests: &BTreeMap<String, Manifest>) -> Option<SocketAddr> {
-    let address = flag_of(manifests, "kube-apiserver", "advertise-address")?
+    let address = flag_of(manifests, API_SERVER, "advertise-address")?
         .parse()
         .ok()?;
-    let port = match flag_of(manifests, "kube-apiserver", "secure-port") {
+    let port = match flag_of(manifests, API_SERVER, "secure-port") {
         Some(port) => port.parse().ok()?,
         None => 6443,
     };

@@ -2,7 +2,10 @@
 
 use std::{fs, path::PathBuf};
 
-use quorate_plan::control_plane::settings::{API_SERVER, FOLDER, Settings};
+use quorate_plan::control_plane::{
+    pods::API_SERVER,
+    settings::{FOLDER, Settings},
+};
 
 use crate::system::{
     durable::{self, FileError},

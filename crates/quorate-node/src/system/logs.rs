@@ -9,8 +9,10 @@ use std::{
 
 use quorate_base::escape;
 use quorate_plan::{
-    derived::dry_run::FILES,
-    primitives::secrets::{self, HIDDEN},
+    control_plane::pods::STATIC_PODS,
+    primitives::secrets::{
+        HIDDEN, {self},
+    },
 };
 
 use crate::system::{
@@ -60,7 +62,7 @@ const SECRET_STARTS: [&str; 7] = [
 /// The logs by component.
 pub(crate) async fn recent(paths: &Paths) -> BTreeMap<String, String> {
     let mut logs = BTreeMap::new();
-    for name in FILES.into_iter().chain(ADD_ONS) {
+    for name in STATIC_PODS.into_iter().chain(ADD_ONS) {
         let end = of_container(paths, name, 2 * BYTES_MAX as u64);
         logs.extend(end.map(|bytes| (name.to_owned(), cleaned(&String::from_utf8_lossy(&bytes)))));
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_plan::control_plane::adopted::CERTIFICATES;
+use quorate_plan::control_plane::{adopted::CERTIFICATES, pods::API_SERVER};
 
 /// The cluster's CA certificate on a load balancer host.
 pub(crate) const BALANCER_CA: &str = "/etc/quorate/ca.crt";
@@ -104,7 +104,7 @@ impl Paths {
             ),
         };
         folder_in(
-            self.manifest("kube-apiserver"),
+            self.manifest(API_SERVER),
             "--kubelet-client-certificate=",
             "/apiserver-kubelet-client.crt",
         )

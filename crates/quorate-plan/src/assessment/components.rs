@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use super::{Judge, Problem, ProblemKind};
 use crate::{
     NodeName,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
     observation::{HostFacts, StaticPod},
     spec::BalancerSpec,
 };
 
 /// Components whose state no other check reports, by manifest, with the names that users know.
 const CONTROLLERS: [(&str, &str); 2] = [
-    ("kube-controller-manager", "controller manager"),
-    ("kube-scheduler", "scheduler"),
+    (CONTROLLER_MANAGER, "controller manager"),
+    (SCHEDULER, "scheduler"),
 ];
 
 impl Judge<'_> {
@@ -58,7 +59,7 @@ impl Judge<'_> {
                     );
                 }
                 // A host without an API server is reported as such.
-                None if pods.contains_key("kube-apiserver") => {
+                None if pods.contains_key(API_SERVER) => {
                     self.note(
                         Problem::on_node(
                             ProblemKind::ComponentFails,
@@ -77,7 +78,7 @@ impl Judge<'_> {
                 "etcd",
                 self.seen.etcd_at(node).is_ok() || facts.etcd_lacks_leader,
             ),
-            ("kube-apiserver", self.seen.api_at(node).is_ok()),
+            (API_SERVER, self.seen.api_at(node).is_ok()),
         ];
         for (file, answers) in answers {
             if let (Some(StaticPod::Failing { error }), false) = (pods.get(file), answers) {
@@ -89,7 +90,7 @@ impl Judge<'_> {
             }
         }
         // Quorate cannot find out what an external load balancer checks.
-        let accepts = matches!(pods.get("kube-apiserver"), Some(StaticPod::Running));
+        let accepts = matches!(pods.get(API_SERVER), Some(StaticPod::Running));
         if accepts
             && self.seen.api_at(node).is_err()
             && self.intent.spec.balancer == BalancerSpec::External

@@ -1,7 +1,7 @@
 //! API servers that cannot read what another one stores.
 
 use super::{Problem, ProblemKind};
-use crate::{Intent, Observation, control_plane::settings::API_SERVER};
+use crate::{Intent, Observation, control_plane::pods::API_SERVER};
 
 pub(super) fn problems(intent: &Intent, seen: &Observation) -> Vec<Problem> {
     let of = |node| {

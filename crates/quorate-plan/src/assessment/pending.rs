@@ -4,8 +4,11 @@ use std::{collections::BTreeSet, fmt};
 
 use crate::{
     Goal, HostState, Missing, NodeName, Observation, Spec,
-    control_plane::settings::proxy::ProxyMode, derived::encryption::State,
-    primitives::version::Version, spec::Cni, state,
+    control_plane::{pods::API_SERVER, settings::proxy::ProxyMode},
+    derived::encryption::State,
+    primitives::version::Version,
+    spec::Cni,
+    state,
 };
 
 /// A change that `upgrade` or `tune` would make.
@@ -177,7 +180,7 @@ pub fn settings(spec: &Spec, seen: &Observation) -> Option<Pending> {
         };
         let is_node = match spec.control_plane.contains_key(&tuned.node.name) {
             true => {
-                matches!(facts.manifests.get(), Ok(pods) if pods.contains_key("kube-apiserver"))
+                matches!(facts.manifests.get(), Ok(pods) if pods.contains_key(API_SERVER))
             }
             false => {
                 matches!(facts.kubeconfigs.get(), Ok(files) if files.contains_key("kubelet.conf"))

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{hosts::too_little_for_etcd, standbys};
 use crate::{
     Intent, NodeName, Observation, Quorum,
+    control_plane::pods::{CONTROLLER_MANAGER, SCHEDULER},
     derived::{bypass, next_boot, peer_links},
     observation::{StaticPod, Target},
     primitives::votes,
@@ -89,8 +90,8 @@ pub(super) fn all(
             tolerance: Some(quorum.tolerance().saturating_sub(usize::from(is_stalled))),
         },
         api_servers(intent, seen).of(Role::ApiServer),
-        component(intent, seen, "kube-controller-manager").of(Role::ControllerManager),
-        component(intent, seen, "kube-scheduler").of(Role::Scheduler),
+        component(intent, seen, CONTROLLER_MANAGER).of(Role::ControllerManager),
+        component(intent, seen, SCHEDULER).of(Role::Scheduler),
     ];
     roles.extend(cluster_dns(intent, seen));
     roles.extend(lasting(seen, quorum, &roles[0].nodes));

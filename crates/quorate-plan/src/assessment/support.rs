@@ -3,7 +3,7 @@
 use quorate_base::{releases, utc};
 use serde::Serialize;
 
-use crate::{Observation, Spec, primitives::version::Version};
+use crate::{Observation, Spec, control_plane::pods::API_SERVER, primitives::version::Version};
 
 /// About the time from one minor version to the next.
 const WARNING_DAYS: i64 = 90;
@@ -24,7 +24,7 @@ impl Support {
     /// That of the oldest API server, by the clock of a host.
     pub fn of(spec: &Spec, seen: &Observation) -> Option<Self> {
         let known = releases::minor_of(
-            seen.images_of(spec, "kube-apiserver")
+            seen.images_of(spec, API_SERVER)
                 .filter_map(Version::of_image)
                 .min()?
                 .0,

@@ -7,7 +7,10 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use crate::NodeName;
+use crate::{
+    NodeName,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+};
 
 /// The source of a setting on a new control-plane node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,17 +43,13 @@ pub const MARKS: &str = "label or taint";
 /// only those in the table are read on a host. Others may contain secrets, so only their names are reported.
 pub const SETTINGS: &[(&str, Origin, &[&str])] = &[
     (
-        "kube-apiserver",
+        API_SERVER,
         Origin::Address,
         &["bind-address", "etcd-servers"],
     ),
-    ("kube-apiserver", Origin::Node, &["advertise-address"]),
-    (
-        "kube-controller-manager",
-        Origin::Address,
-        &["bind-address"],
-    ),
-    ("kube-scheduler", Origin::Address, &["bind-address"]),
+    (API_SERVER, Origin::Node, &["advertise-address"]),
+    (CONTROLLER_MANAGER, Origin::Address, &["bind-address"]),
+    (SCHEDULER, Origin::Address, &["bind-address"]),
     (
         "etcd",
         Origin::Address,

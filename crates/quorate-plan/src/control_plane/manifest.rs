@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::control_plane::encryption::{self, Encryption};
+use crate::control_plane::{
+    encryption::{self, Encryption},
+    pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+};
 
 /// Components for which an operator can set arguments: the path in the ClusterConfiguration, and the name of the static pod.
 pub const COMPONENTS: [(&str, &str); 4] = [
-    ("apiServer", "kube-apiserver"),
-    ("controllerManager", "kube-controller-manager"),
-    ("scheduler", "kube-scheduler"),
+    ("apiServer", API_SERVER),
+    ("controllerManager", CONTROLLER_MANAGER),
+    ("scheduler", SCHEDULER),
     ("etcd.local", "etcd"),
 ];
 

@@ -8,6 +8,7 @@ pub mod inheritance;
 pub mod kube_vip;
 pub(crate) mod kubeadm_config;
 pub mod manifest;
+pub mod pods;
 pub mod restore;
 pub mod settings;
 pub mod timers;

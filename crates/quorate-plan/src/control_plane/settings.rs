@@ -20,15 +20,13 @@ use crate::{
     control_plane::{
         inheritance::KUBELET,
         manifest::{COMPONENTS, Manifest},
+        pods::API_SERVER,
     },
     primitives::digest::{digest, short},
 };
 
 pub use by_hand::{ByHand, SECRET_FILES};
 pub(crate) use files::place;
-
-/// The only component with files.
-pub const API_SERVER: &str = "kube-apiserver";
 
 /// Where the API server finds its files. On a host, each set of files has a folder of its own below this one. So new files change the manifest, and the
 /// previous manifest still has the previous files.

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::control_plane::manifest::Manifest;
+use crate::control_plane::{
+    manifest::Manifest,
+    pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+};
 
 const HEARTBEAT: &str = "heartbeat-interval";
 const ELECTION: &str = "election-timeout";
@@ -19,8 +22,8 @@ pub const PEER_CA_FILE: &str = "peer-ca-file";
 /// The flags of each static pod, with the values that apply without them.
 const DEFAULTS: [(&str, &[(&str, &str)]); 3] = [
     ("etcd", &[(HEARTBEAT, "100"), (ELECTION, "1000")]),
-    ("kube-controller-manager", LEASE_DEFAULTS),
-    ("kube-scheduler", LEASE_DEFAULTS),
+    (CONTROLLER_MANAGER, LEASE_DEFAULTS),
+    (SCHEDULER, LEASE_DEFAULTS),
 ];
 const LEASE_DEFAULTS: &[(&str, &str)] = &[(LEASE, "15s"), (RENEW, "10s"), (RETRY, "2s")];
 
@@ -170,12 +173,11 @@ impl TimerFlags {
                 self.0.insert(pod.into(), set.collect());
             }
         }
-        if let Some(server) = manifests.get("kube-apiserver") {
+        if let Some(server) = manifests.get(API_SERVER) {
             let set = server
                 .flag(PEER_CA_FILE)
                 .map(|file| (PEER_CA_FILE.into(), file.into()));
-            self.0
-                .insert("kube-apiserver".into(), set.into_iter().collect());
+            self.0.insert(API_SERVER.into(), set.into_iter().collect());
         }
         self.0.retain(|_, flags| !flags.is_empty());
     }

@@ -16,18 +16,14 @@ pub use crate::observation::DryRun;
 use crate::{
     NodeName, Observation,
     backup::BackupDescription,
-    control_plane::{encryption, inheritance, manifest::SYSTEM_MOUNTS, settings::API_SERVER},
+    control_plane::{
+        encryption, inheritance,
+        manifest::SYSTEM_MOUNTS,
+        pods::{API_SERVER, STATIC_PODS},
+    },
     observation::{HostFacts, Kubelet, Manifest},
     primitives::{proxies, seen::Missing},
 };
-
-/// Static pods that kubeadm writes. All others come from another tool.
-pub const FILES: [&str; 4] = [
-    "etcd",
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 
 /// A setting in which a joining node would differ from every control-plane node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -146,12 +142,11 @@ pub fn kubelet_differences(
 
 /// The running API servers with settings that no other one has, each with the names of those. Their images may differ.
 pub(crate) fn odd_api_servers(seen: &Observation) -> BTreeMap<NodeName, BTreeSet<String>> {
-    const POD: &str = "kube-apiserver";
     let of = |node: &NodeName| {
         let facts = seen.api_at(node).ok()?.and(seen.host(node).ok())?;
         let own = BTreeMap::from([(
-            POD.to_owned(),
-            facts.manifests.get().ok()?.get(POD)?.clone(),
+            API_SERVER.to_owned(),
+            facts.manifests.get().ok()?.get(API_SERVER)?.clone(),
         )]);
         Some((node.clone(), Settings::of(node, facts, &own).ok()?))
     };
@@ -182,7 +177,7 @@ pub(crate) fn compare_with_backup(
     // Manifests that the operator has copied to the host stay.
     let mut manifests = rendered.manifests.clone();
     let copied = facts.manifests.get()?;
-    if FILES.iter().all(|name| copied.contains_key(*name)) {
+    if STATIC_PODS.iter().all(|name| copied.contains_key(*name)) {
         manifests.clone_from(copied);
     }
     let own = Settings::of(node, facts, &manifests)?;
@@ -269,7 +264,7 @@ impl Settings {
         manifests: &BTreeMap<String, Manifest>,
     ) -> Self {
         let mut settings: BTreeMap<Key, Vec<String>> = BTreeMap::new();
-        for file in FILES {
+        for file in STATIC_PODS {
             let Some(manifest) = manifests.get(file) else {
                 continue;
             };

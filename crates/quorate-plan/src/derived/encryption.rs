@@ -7,7 +7,7 @@ use crate::{
     control_plane::{
         adopted::CERTIFICATES,
         encryption::{Encryption, FILE, Pass, own_key},
-        settings::API_SERVER,
+        pods::API_SERVER,
     },
     observation::{HostFacts, Manifest},
 };

@@ -5,8 +5,11 @@ use std::{collections::BTreeSet, fmt};
 use super::peer_manifests::{Common, pod_at};
 use crate::{
     Missing, NodeName, Observation, Quorum, Spec,
-    control_plane::certificates::{ETCD, FRONT_PROXY, KUBERNETES},
-    control_plane::encryption,
+    control_plane::{
+        certificates::{ETCD, FRONT_PROXY, KUBERNETES},
+        encryption,
+        pods::API_SERVER,
+    },
     observation::{BrokenFile, FileFault, FileKind, HostFacts},
 };
 
@@ -294,7 +297,7 @@ impl Fault<'_> {
         let has_api_server = |other| {
             seen.host(other)
                 .and_then(|facts| facts.manifests.get())
-                .is_ok_and(|pods| pods.contains_key("kube-apiserver"))
+                .is_ok_and(|pods| pods.contains_key(API_SERVER))
         };
         match kind {
             FileKind::Component | FileKind::KernelSettings => Source::Installation,

@@ -2,7 +2,7 @@
 
 use quorate_base::releases::KNOWN;
 
-use crate::{Observation, Spec, primitives::version::Version};
+use crate::{Observation, Spec, control_plane::pods::API_SERVER, primitives::version::Version};
 
 /// The version in the file, if it is unknown.
 pub fn in_file(spec: &Spec) -> Option<Version> {
@@ -11,7 +11,7 @@ pub fn in_file(spec: &Spec) -> Option<Version> {
 
 /// An unknown version in the file, or in the manifest of an API server.
 pub fn of(spec: &Spec, seen: &Observation) -> Option<Version> {
-    let running = seen.images_of(spec, "kube-apiserver");
+    let running = seen.images_of(spec, API_SERVER);
     in_file(spec).or_else(|| running.filter_map(Version::of_image).find(is_unknown))
 }
 

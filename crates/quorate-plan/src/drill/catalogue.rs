@@ -7,7 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use crate::spec::{Objective, Spec};
+use crate::{
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    spec::{Objective, Spec},
+};
 use Program::{ApiServer, Containerd, ControllerManager, Etcd, Kubelet, LoadBalancer, Scheduler};
 
 macro_rules! faults {
@@ -154,9 +157,9 @@ impl Program {
     pub fn name(self) -> &'static str {
         match self {
             Etcd => "etcd",
-            ApiServer => "kube-apiserver",
-            ControllerManager => "kube-controller-manager",
-            Scheduler => "kube-scheduler",
+            ApiServer => API_SERVER,
+            ControllerManager => CONTROLLER_MANAGER,
+            Scheduler => SCHEDULER,
             Kubelet => "kubelet",
             Containerd => "containerd",
             LoadBalancer => "quorate-lb",

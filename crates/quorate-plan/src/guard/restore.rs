@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use super::{bootstrap::fresh, quorum};
 use crate::{
     Acceptance, NodeName, Observation, Refusal,
-    control_plane::restore::{Restore, RestorePhase},
+    control_plane::{
+        pods::API_SERVER,
+        restore::{Restore, RestorePhase},
+    },
     observation::Power,
     primitives::seen::Missing,
 };
@@ -73,7 +76,7 @@ pub(crate) fn has_control_plane(seen: &Observation, node: &NodeName) -> Result<b
         return Ok(false);
     };
     let manifests = facts.manifests.get()?;
-    Ok(manifests.contains_key("etcd") || manifests.contains_key("kube-apiserver"))
+    Ok(manifests.contains_key("etcd") || manifests.contains_key(API_SERVER))
 }
 
 /// Once a member has started, a host that lost the restored data must not get it again: it would vote under the same ID without the log that it

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{HostFacts, Readyz};
 use crate::{
     Intent, Spec,
-    control_plane::{adopted::Adopted, inheritance},
+    control_plane::{adopted::Adopted, inheritance, pods::API_SERVER},
     intent::Observing,
     primitives::{
         secrets,
@@ -55,7 +55,7 @@ impl Adopted {
             self.nodes_have_ipv6 =
                 addresses.is_some_and(|all| crate::primitives::families::ipv6(all).is_some());
         }
-        if let Some(server) = control_plane_node.manifests.get()?.get("kube-apiserver") {
+        if let Some(server) = control_plane_node.manifests.get()?.get(API_SERVER) {
             self.proxies = server.proxies.clone();
             // One with a password was not read whole.
             self.proxies.retain(|_, value| !secrets::is_hidden(value));

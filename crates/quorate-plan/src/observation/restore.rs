@@ -3,7 +3,10 @@
 use super::{HostFacts, Observation};
 use crate::{
     Goal, NodeName, Spec,
-    control_plane::restore::{Restore, RestorePhase, RestoreRecord},
+    control_plane::{
+        pods::API_SERVER,
+        restore::{Restore, RestorePhase, RestoreRecord},
+    },
     primitives::seen::Missing,
     spec::schedule::{BackupSchedule, BackupSummary},
 };
@@ -13,7 +16,7 @@ impl HostFacts {
     pub(crate) fn has_been_a_member(&self) -> Result<bool, Missing> {
         let (manifests, data) = (self.manifests.get()?, self.etcd_data.get()?);
         Ok(manifests.contains_key("etcd")
-            || manifests.contains_key("kube-apiserver")
+            || manifests.contains_key(API_SERVER)
             || data.wal
             || data.marker.is_some())
     }

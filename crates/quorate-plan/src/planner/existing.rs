@@ -5,6 +5,7 @@ use quorate_base::releases::{self, JOINS_SINCE, SUPPORTED};
 use super::{converge::Convergence, draft::Draft, situation};
 use crate::{
     Goal, NodeName, Observation, Quorum, Reason, Refusal, Spec, Step,
+    control_plane::pods::API_SERVER,
     derived::next_boot,
     primitives::{address::EndpointName, version::Version},
     spec::BalancerSpec,
@@ -67,7 +68,7 @@ pub fn unconverted(spec: &Spec, seen: &Observation) -> Option<Spec> {
 
 /// The newest version in the manifests of the API servers.
 pub fn version(spec: &Spec, seen: &Observation) -> Option<Version> {
-    seen.images_of(spec, "kube-apiserver")
+    seen.images_of(spec, API_SERVER)
         .filter_map(Version::of_image)
         .max()
 }

@@ -12,7 +12,11 @@ use super::{
 };
 use crate::{
     Intent, NodeName, Observation, Planning, Refusal, Spec,
-    control_plane::{change::Change, encryption::is_managed},
+    control_plane::{
+        change::Change,
+        encryption::is_managed,
+        pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    },
     derived::{
         edited, encryption,
         next_boot::{self, Fault, Source, is_own},
@@ -301,12 +305,9 @@ fn settings(intent: &Intent, seen: &Observation) -> Result<ClusterSettings, Refu
         .control_plane
         .keys()
         .filter_map(|node| seen.host(node).ok()?.manifests.get().ok());
-    let pods = manifests.flatten().filter(|(name, _)| {
-        matches!(
-            name.as_str(),
-            "kube-apiserver" | "kube-controller-manager" | "kube-scheduler"
-        )
-    });
+    let pods = manifests
+        .flatten()
+        .filter(|(name, _)| matches!(name.as_str(), API_SERVER | CONTROLLER_MANAGER | SCHEDULER));
     let mut versions = pods.filter_map(|(_, manifest)| Version::of_image(&manifest.image));
     if let Some(running) =
         versions.find(|running| Version::parse(&spec.kubernetes) != Some(*running))

@@ -3,7 +3,7 @@
 use super::situation;
 use crate::{
     Goal, Intent, NodeName, Observation, Refusal, Spec,
-    control_plane::settings::API_SERVER,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER},
     observation::Machine,
     primitives::{families, seen::Missing},
 };
@@ -12,12 +12,7 @@ use crate::{
 pub(super) fn unchanged(spec: &Spec, seen: &Observation) -> Result<(), Refusal> {
     let network = &spec.network;
     for (key, wanted, pod, flag) in [
-        (
-            "pods",
-            &network.pods,
-            "kube-controller-manager",
-            "cluster-cidr",
-        ),
+        ("pods", &network.pods, CONTROLLER_MANAGER, "cluster-cidr"),
         (
             "services",
             &network.services,

@@ -10,13 +10,14 @@ use super::{
 };
 use crate::{
     NodeName, Refusal,
-    control_plane::timers::{PEER_CA_FILE, TimerFlags},
+    control_plane::{
+        pods::API_SERVER,
+        timers::{PEER_CA_FILE, TimerFlags},
+    },
     observation::Manifest,
     primitives::version::Version,
     state,
 };
-
-const API_SERVER: &str = "kube-apiserver";
 
 /// It has signed the serving certificates. kubeadm has put the name that peers verify, `kubernetes.default.svc`, into them, and has configured the
 /// front proxy's certificate, with which peers identify themselves.

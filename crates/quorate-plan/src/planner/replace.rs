@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     Intent, MemberId, NodeName, Observation, Planning, Refusal, Spec,
+    control_plane::pods::API_SERVER,
     derived::health::{member_of, moved_member},
     observation::Power,
     primitives::{seen::Seen, version::Version},
@@ -253,7 +254,7 @@ fn others_run_the_version(seen: &Observation, spec: &Spec, node: &NodeName) -> R
                     .manifests
                     .get()
                     .ok()?
-                    .get("kube-apiserver")?
+                    .get(API_SERVER)?
                     .image,
             )
         })

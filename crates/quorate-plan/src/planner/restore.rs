@@ -22,6 +22,7 @@ use crate::{
     backup::BackupDescription,
     control_plane::{
         change::Change,
+        pods::STATIC_PODS,
         restore::{Restore, RestorePhase},
     },
     derived::dry_run,
@@ -113,9 +114,7 @@ fn of_members(
 fn is_new(facts: &HostFacts) -> Result<bool, Missing> {
     let manifests = facts.manifests.get()?;
     Ok(!facts.kubeconfigs.get()?.contains_key("kubelet.conf")
-        || !dry_run::FILES
-            .iter()
-            .all(|name| manifests.contains_key(*name)))
+        || !STATIC_PODS.iter().all(|name| manifests.contains_key(*name)))
 }
 
 /// Workers whose pods cannot write any more: their machines are off, as the provider reports or the operator confirms. The Node objects of the snapshot

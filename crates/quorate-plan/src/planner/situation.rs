@@ -7,10 +7,7 @@ use std::{
 
 use crate::{
     Goal, Intent, NodeName, Observation, Refusal, Spec,
-    control_plane::{
-        adopted::Adopted,
-        settings::{API_SERVER, ByHand},
-    },
+    control_plane::{adopted::Adopted, pods::API_SERVER, settings::ByHand},
     derived::{encryption, health, next_boot, quorum::Quorum},
     guard::EARLIER_VOLUME,
     kubeadm::ClusterSettings,
@@ -393,7 +390,7 @@ pub(super) fn established(
     for node in voters {
         let manifests = seen.host(node)?.manifests.get()?;
         let etcd = manifests.get("etcd");
-        if etcd.is_some() && !manifests.contains_key("kube-apiserver") {
+        if etcd.is_some() && !manifests.contains_key(API_SERVER) {
             continue;
         }
         match etcd.filter(|etcd| etcd.flag("initial-cluster-state") == Some("existing")) {

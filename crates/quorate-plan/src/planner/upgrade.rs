@@ -15,7 +15,10 @@ use super::{
 };
 use crate::{
     Goal, HostState, Intent, Missing, NodeName, Observation, Planning, Refusal, Spec,
-    control_plane::certificates::{ETCD, FRONT_PROXY, KUBERNETES},
+    control_plane::{
+        certificates::{ETCD, FRONT_PROXY, KUBERNETES},
+        pods::API_SERVER,
+    },
     derived::quorum::Quorum,
     kubeadm::Peer,
     observation::{StaticPod, UpgradePart},
@@ -337,7 +340,7 @@ fn versions(intent: &Intent, seen: &Observation, draft: &mut Draft) -> Result<()
         block(draft, node, reason);
     };
     for node in intent.spec.control_plane.keys() {
-        let manifest = seen.host(node)?.manifests.get()?.get("kube-apiserver");
+        let manifest = seen.host(node)?.manifests.get()?.get(API_SERVER);
         check(
             node,
             "API server",

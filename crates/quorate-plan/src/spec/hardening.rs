@@ -6,7 +6,8 @@ use super::{findings::Findings, raw::Key};
 use crate::{
     control_plane::{
         inheritance::KUBELET,
-        settings::{API_SERVER, Settings, place},
+        pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+        settings::{Settings, place},
     },
     primitives::diagnostic::Code,
 };
@@ -24,8 +25,8 @@ const ARGUMENTS: [(&str, &str, &str); 5] = [
     (API_SERVER, "profiling", "false"),
     (API_SERVER, "service-account-extend-token-expiration", "false"),
     (API_SERVER, "kubelet-certificate-authority", "/etc/kubernetes/pki/ca.crt"),
-    ("kube-controller-manager", "profiling", "false"),
-    ("kube-scheduler", "profiling", "false"),
+    (CONTROLLER_MANAGER, "profiling", "false"),
+    (SCHEDULER, "profiling", "false"),
 ];
 
 const POLICY: &str = "quorate-audit-policy.json";

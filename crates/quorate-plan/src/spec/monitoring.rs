@@ -10,7 +10,10 @@ use super::{
     raw::{self, At, FormatKey, Switch},
 };
 use crate::{
-    control_plane::settings::SettingsSpec,
+    control_plane::{
+        pods::{CONTROLLER_MANAGER, SCHEDULER},
+        settings::SettingsSpec,
+    },
     primitives::{
         diagnostic::Code,
         digest::{digest, short},
@@ -111,8 +114,8 @@ impl fmt::Debug for AlertUrls {
 /// The arguments with which a component takes its port for metrics on all addresses.
 const BINDINGS: [(&str, &str); 3] = [
     ("etcd", "listen-metrics-urls"),
-    ("kube-controller-manager", "bind-address"),
-    ("kube-scheduler", "bind-address"),
+    (CONTROLLER_MANAGER, "bind-address"),
+    (SCHEDULER, "bind-address"),
 ];
 
 pub(super) fn check(

@@ -15,9 +15,10 @@ use super::{
 use crate::{
     control_plane::{
         inheritance::KUBELET,
+        pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
         settings::{
-            API_SERVER, AUDIT_LOGS, SettingsSpec, Volume, kubelet::KubeletConfig, place,
-            proxy::ProxyMode, reserved::objection,
+            AUDIT_LOGS, SettingsSpec, Volume, kubelet::KubeletConfig, place, proxy::ProxyMode,
+            reserved::objection,
         },
     },
     primitives::diagnostic::Code,
@@ -40,8 +41,8 @@ pub(super) fn check(
     let scheduler = file.scheduler.take().unwrap_or_default();
     for (component, given) in [
         (API_SERVER, server.extra_volumes),
-        ("kube-controller-manager", manager.extra_volumes),
-        ("kube-scheduler", scheduler.extra_volumes),
+        (CONTROLLER_MANAGER, manager.extra_volumes),
+        (SCHEDULER, scheduler.extra_volumes),
     ] {
         if let Some(given) = given {
             let own = spec.components.0.entry(component.into()).or_default();
@@ -50,8 +51,8 @@ pub(super) fn check(
     }
     let groups = [
         (API_SERVER, server.extra_args),
-        ("kube-controller-manager", manager.extra_args),
-        ("kube-scheduler", scheduler.extra_args),
+        (CONTROLLER_MANAGER, manager.extra_args),
+        (SCHEDULER, scheduler.extra_args),
         (
             "etcd",
             file.etcd.as_mut().and_then(|group| group.extra_args.take()),

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     NodeName, Observation,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
     kubeadm::{ClusterSettings, Peer},
 };
 
@@ -41,11 +42,7 @@ impl EndState for ControlPlane {
         let facts = seen.host(on)?;
         let settings = &self.settings;
         let manifests = facts.manifests.get()?;
-        for name in [
-            "kube-apiserver",
-            "kube-controller-manager",
-            "kube-scheduler",
-        ] {
+        for name in [API_SERVER, CONTROLLER_MANAGER, SCHEDULER] {
             match (manifests.get(name), settings.component_image(name)) {
                 (Some(manifest), Some(image)) => found.equal(name, &image, &manifest.image),
                 (Some(_), None) => {}

@@ -3,7 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
-use crate::{MemberId, NodeName, Observation, observation::ManifestFault};
+use crate::{
+    MemberId, NodeName, Observation,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    observation::ManifestFault,
+};
 
 /// API server, controller manager and scheduler of this host have stopped, because their manifests were archived. Its etcd member still runs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -62,7 +66,7 @@ impl EndState for ControlPlaneStopped {
 
 /// Static pods of the control plane without etcd, with the TCP port that each listens on.
 const CONTROL_PLANE: [(&str, u16); 3] = [
-    ("kube-apiserver", 6443),
-    ("kube-controller-manager", 10257),
-    ("kube-scheduler", 10259),
+    (API_SERVER, 6443),
+    (CONTROLLER_MANAGER, 10257),
+    (SCHEDULER, 10259),
 ];

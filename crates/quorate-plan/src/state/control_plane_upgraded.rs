@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
-    NodeName, Observation, derived::dry_run::FILES, kubeadm::Peer, observation::UpgradePart,
-    primitives::version::Version,
+    NodeName, Observation, control_plane::pods::STATIC_PODS, kubeadm::Peer,
+    observation::UpgradePart, primitives::version::Version,
 };
 
 /// etcd, API server, controller manager and scheduler run the staged images, and were healthy with them.
@@ -42,7 +42,7 @@ impl EndState for ControlPlaneUpgraded {
     fn differences(&self, found: &mut Differences, on: &NodeName, seen: &Observation) -> Checked {
         let facts = seen.host(on)?;
         let manifests = facts.manifests.get()?;
-        for name in FILES.into_iter().filter(|name| *name != "etcd") {
+        for name in STATIC_PODS.into_iter().filter(|name| *name != "etcd") {
             let image = manifests
                 .get(name)
                 .map_or("no manifest", |manifest| &manifest.image);

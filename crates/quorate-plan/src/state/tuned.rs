@@ -7,7 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback};
 use crate::{
     Missing, NodeName, Observation, Spec,
-    control_plane::{inheritance::KUBELET, settings::Settings, timers::TimerFlags},
+    control_plane::{
+        inheritance::KUBELET,
+        pods::{API_SERVER, SCHEDULER},
+        settings::Settings,
+        timers::TimerFlags,
+    },
     kubeadm::Peer,
     observation::HostFacts,
 };
@@ -78,10 +83,10 @@ impl Tuned {
 
 impl EndState for Tuned {
     fn sentence(&self) -> String {
-        if let Some((name, value)) = self.flags.of("kube-apiserver").next() {
+        if let Some((name, value)) = self.flags.of(API_SERVER).next() {
             return format!("the API server runs with --{name}={value}");
         }
-        let flags = ["etcd", "kube-scheduler"]
+        let flags = ["etcd", SCHEDULER]
             .into_iter()
             .flat_map(|pod| self.flags.of(pod));
         let timers = flags.fold("timers are".to_owned(), |text, (name, value)| {

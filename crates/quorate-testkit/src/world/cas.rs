@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     NodeName,
-    control_plane::{certificates::ETCD, inheritance::KUBELET, settings::API_SERVER},
+    control_plane::{certificates::ETCD, inheritance::KUBELET, pods::API_SERVER},
     derived::cas::VALID_DAYS,
     observation::{Certificate, Unloaded},
     state,

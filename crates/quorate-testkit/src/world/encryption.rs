@@ -7,7 +7,7 @@ use quorate_plan::{
     control_plane::{
         adopted::CERTIFICATES,
         encryption::{Encryption, FILE, FIRST_KEY, FLAG, Pass},
-        settings::API_SERVER,
+        pods::API_SERVER,
     },
     derived::encryption::merges,
     observation::{KeyChange, Manifest},

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_plan::{
     HostState, NodeName,
-    control_plane::encryption,
-    derived::{dry_run::FILES, next_boot},
+    control_plane::{encryption, pods::STATIC_PODS},
+    derived::next_boot,
     observation::{BrokenFile, Certificate, FileFault, FileKind, Owner},
     state,
 };
@@ -36,7 +36,7 @@ fn is_of_shared_address(path: &str) -> bool {
 
 pub(super) fn broken_files(disk: &Disk) -> BTreeMap<String, BrokenFile> {
     // A voter whose control plane was stopped has no manifests either.
-    let stopped = FILES
+    let stopped = STATIC_PODS
         .iter()
         .filter(|name| disk.marker.is_some() && !disk.manifests.contains_key(**name));
     let stopped = stopped.map(|name| {

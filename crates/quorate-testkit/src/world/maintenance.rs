@@ -2,7 +2,7 @@
 
 use quorate_plan::{
     NodeName,
-    derived::dry_run::FILES,
+    control_plane::pods::STATIC_PODS,
     observation::{UpgradePart, UpgradeRecord},
     state,
 };
@@ -102,7 +102,7 @@ impl Effect for state::ControlPlaneUpgraded {
                 .as_ref()
                 .map(|claim| claim.intent.bundle.images.clone())
                 .unwrap_or_default();
-            for name in FILES {
+            for name in STATIC_PODS {
                 let manifest = machine
                     .disk
                     .manifests

@@ -7,6 +7,7 @@ use std::{
 
 use quorate_plan::{
     Missing, NodeName, Seen,
+    control_plane::pods::STATIC_PODS,
     derived::dry_run,
     observation::{
         ApiView, EndpointAnswer, EndpointView, EtcdData, EtcdView, HostFacts, HostReport,
@@ -402,7 +403,7 @@ fn workloads(kube: &Kube) -> BTreeMap<String, Workload> {
 }
 
 fn static_pods(machine: &Host) -> BTreeMap<String, StaticPod> {
-    let components = dry_run::FILES.iter().map(|name| (*name).to_owned());
+    let components = STATIC_PODS.iter().map(|name| (*name).to_owned());
     let with_manifest = components.filter(|name| machine.disk.manifests.contains_key(name));
     with_manifest
         .map(|name| {

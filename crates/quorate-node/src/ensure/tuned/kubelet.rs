@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_plan::{
     control_plane::{
         inheritance::{KUBELET, KUBELET_CONFIGURATION},
+        pods::API_SERVER,
         settings::{Component, kubelet::Fields},
     },
     kubeadm::machine_fields,
@@ -61,7 +62,7 @@ pub(super) async fn store(
     new: &Component,
 ) -> Result<(), ActionError> {
     let (old, new) = (&old.config.common, &new.config.common);
-    if (old.is_empty() && new.is_empty()) || !work.paths.manifest("kube-apiserver").exists() {
+    if (old.is_empty() && new.is_empty()) || !work.paths.manifest(API_SERVER).exists() {
         return Ok(());
     }
     let (place, defaults) = (

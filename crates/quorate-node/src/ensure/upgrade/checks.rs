@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path};
 use quorate_base::releases::{CHECKS_SUBORDINATE_IDS_SINCE, REFUSES_CGROUP_V1_SINCE};
 use quorate_kube::Client;
 use quorate_plan::{
-    derived::dry_run::FILES,
+    control_plane::pods::STATIC_PODS,
     observation::{Cgroup, Compatibility},
     primitives::{secrets, version::Version},
 };
@@ -49,7 +49,7 @@ pub(super) async fn control_plane(
 ) -> Result<(), ActionError> {
     let programs = folder(work.paths).join("upgrade-programs");
     durable::private_folder(&programs)?;
-    for name in FILES {
+    for name in STATIC_PODS {
         let text = control_plane::upgraded(staged, name, &work.paths.manifest(name))?;
         let container = yaml::parse(&text).unwrap_or_default()["spec"]["containers"][0].take();
         let image = container["image"].as_str().unwrap_or_default();

@@ -7,6 +7,7 @@ use quorate_plan::{
     control_plane::{
         adopted::api_versions,
         inheritance::{self, KUBEADM_GATES, Origin},
+        pods::API_SERVER,
         timers::PEER_CA_FILE,
     },
     primitives::{
@@ -62,7 +63,7 @@ pub(super) fn at_version(
     }
     remove_gates(&mut config, version);
     for (role, section) in [
-        ("kube-apiserver", ""),
+        (API_SERVER, ""),
         ("etcd", "/etcd/local"),
         ("coredns", "/dns"),
     ] {

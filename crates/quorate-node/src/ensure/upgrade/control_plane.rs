@@ -3,8 +3,11 @@
 use std::path::Path;
 
 use quorate_plan::{
-    Permit, control_plane::settings::API_SERVER, derived::dry_run::FILES, observation::UpgradePart,
-    primitives::version::Version, state,
+    Permit,
+    control_plane::pods::{API_SERVER, STATIC_PODS},
+    observation::UpgradePart,
+    primitives::version::Version,
+    state,
 };
 
 use super::{HEALTHY_WITHIN, Staged, images::get_images, merge, part, supersedes};
@@ -32,7 +35,7 @@ impl Act for state::ControlPlaneUpgraded {
         // Days may have passed since they were staged.
         get_images(work, &staged).await?;
         let (mut old, mut new) = (Manifests::new(), Manifests::new());
-        for name in FILES {
+        for name in STATIC_PODS {
             new.insert(
                 name.to_owned(),
                 upgraded(&staged, name, &paths.manifest(name))?,
@@ -41,9 +44,9 @@ impl Act for state::ControlPlaneUpgraded {
         let previous = part::begin(
             paths,
             UpgradePart::ControlPlane,
-            &FILES.map(|name| paths.manifest(name)),
+            &STATIC_PODS.map(|name| paths.manifest(name)),
         )?;
-        for name in FILES {
+        for name in STATIC_PODS {
             old.insert(
                 name.to_owned(),
                 read(&previous.copy_of(&paths.manifest(name)))?,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_plan::{
     Permit, Refusal,
-    derived::dry_run::FILES,
+    control_plane::pods::{API_SERVER, STATIC_PODS},
     observation::UpgradeRecord,
     primitives::{image::Image, version::Version},
     state,
@@ -84,7 +84,7 @@ impl Act for state::UpgradeStaged {
             }
             Box::pin(runtime::stage(work, target, &mut staged, &mut found)).await?;
         }
-        if let Some(server) = facts.manifests.get()?.get("kube-apiserver") {
+        if let Some(server) = facts.manifests.get()?.get(API_SERVER) {
             let running = Version::of_image(&server.image)
                 .unwrap_or(target)
                 .to_string();
@@ -184,7 +184,7 @@ async fn wanted_images(
     let is_control_plane = work.claim.intent.spec.control_plane.contains_key(work.node);
     images.retain(|role, _| {
         ["kube-proxy", "coredns"].contains(&role.as_str())
-            || (is_control_plane && FILES.contains(&role.as_str()))
+            || (is_control_plane && STATIC_PODS.contains(&role.as_str()))
     });
     if let Some((new, running)) = images
         .get_mut("etcd")

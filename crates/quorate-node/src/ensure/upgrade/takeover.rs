@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_base::releases::STATIC_PODS_STAND_ALONE_SINCE;
-use quorate_plan::{derived::dry_run::FILES, primitives::version::Version};
+use quorate_plan::{control_plane::pods::STATIC_PODS, primitives::version::Version};
 use serde_json::Value;
 
 use super::{HEALTHY_WITHIN, checks::Findings};
@@ -50,7 +50,7 @@ fn owners_pods(paths: &Paths) -> BTreeMap<String, Value> {
         let pod = yaml::parse(&durable::read_text(&entry.path()).ok()??)?;
         let name = pod["metadata"]["name"].as_str()?.to_owned();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
-        (!is_hidden && !FILES.contains(&name.as_str()) && name.chars().all(is_plain))
+        (!is_hidden && !STATIC_PODS.contains(&name.as_str()) && name.chars().all(is_plain))
             .then_some((name, pod))
     };
     entries.flatten().flatten().filter_map(pod).collect()
@@ -124,7 +124,7 @@ pub(super) async fn await_pods(work: &Work<'_>, owners: &[String]) -> Result<(),
     if work.claim.intent.spec.control_plane.contains_key(work.node) {
         let (api, began) = (own_api(work)?, Instant::now());
         let path = format!("/api/v1/nodes/{}/proxy/pods", work.node);
-        let names = [&FILES[..], &owners].concat();
+        let names = [&STATIC_PODS[..], &owners].concat();
         work.wait_for("the control plane", HEALTHY_WITHIN, || async {
             match api.get(&path, ANSWER_WITHIN).await {
                 Ok(pods) => only_own_run(work, &pods, &names).await?,

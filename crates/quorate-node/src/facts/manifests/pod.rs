@@ -5,13 +5,15 @@ use std::{
     path::Path,
 };
 
-use quorate_plan::control_plane::manifest;
 use quorate_plan::{
     control_plane::{
-        encryption::{self, Encryption},
+        encryption::{
+            Encryption, {self},
+        },
+        manifest,
+        pods::STATIC_PODS,
         settings::SECRET_FILES,
     },
-    derived::dry_run::FILES,
     observation::Manifest,
     primitives::{proxies, secrets},
 };
@@ -108,7 +110,8 @@ impl Pod {
 
     /// Whether the pod has the name of one of kubeadm's pods.
     pub(super) fn is_kubeadms(&self) -> bool {
-        self.metadata.namespace == "kube-system" && FILES.contains(&self.metadata.name.as_str())
+        self.metadata.namespace == "kube-system"
+            && STATIC_PODS.contains(&self.metadata.name.as_str())
     }
 
     /// Only the image of a pod that kubeadm did not create. Its flags and files do not matter to Quorate, and may contain secrets.

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{API_SERVER, Component};
+use super::Component;
 use crate::control_plane::{
     encryption,
     manifest::{Manifest, SYSTEM_MOUNTS},
+    pods::API_SERVER,
 };
 
 /// The arguments that name a file with secrets.

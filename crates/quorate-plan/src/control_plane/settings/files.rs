@@ -5,8 +5,8 @@ use std::path::Path;
 use quorate_base::escape;
 use serde_json::Value;
 
-use super::{API_SERVER, FOLDER, SettingsSpec};
-use crate::primitives::secrets;
+use super::{FOLDER, SettingsSpec};
+use crate::{control_plane::pods::API_SERVER, primitives::secrets};
 
 /// Maximum size of all files together, in bytes. Every observation of a control-plane node contains them.
 const BYTES_MAX: usize = 128 << 10;

@@ -2,8 +2,14 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use super::{API_SERVER, AUDIT_LOGS, Volume};
-use crate::{control_plane::inheritance::KUBELET, primitives::secrets};
+use super::{AUDIT_LOGS, Volume};
+use crate::{
+    control_plane::{
+        inheritance::KUBELET,
+        pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    },
+    primitives::secrets,
+};
 
 const CERTIFICATES: &str = "Quorate manages the certificates and keys, and their files";
 const ADDRESSES: &str =
@@ -28,14 +34,14 @@ const RESERVED: &[(&str, &str, &str)] = &[
     (API_SERVER, "audit-policy-file", "`apiServer.auditPolicy` sets it"),
     (API_SERVER, "authentication-config", "`apiServer.authenticationConfig` sets it"),
     (API_SERVER, "admission-control-config-file", "`apiServer.admissionConfig` sets it"),
-    ("kube-controller-manager", "*kubeconfig client-ca-file requestheader-client-ca-file root-ca-file *-cert-file *-key-file", CERTIFICATES),
-    ("kube-controller-manager", "master secure-port", ADDRESSES),
-    ("kube-controller-manager", "cluster-cidr service-cluster-ip-range", NETWORKS),
-    ("kube-controller-manager", "leader-elect*", LEASE),
-    ("kube-scheduler", "*kubeconfig client-ca-file *-cert-file *-key-file", CERTIFICATES),
-    ("kube-scheduler", "master secure-port", ADDRESSES),
-    ("kube-scheduler", "config write-config-to", OTHER_SOURCE),
-    ("kube-scheduler", "leader-elect*", LEASE),
+    (CONTROLLER_MANAGER, "*kubeconfig client-ca-file requestheader-client-ca-file root-ca-file *-cert-file *-key-file", CERTIFICATES),
+    (CONTROLLER_MANAGER, "master secure-port", ADDRESSES),
+    (CONTROLLER_MANAGER, "cluster-cidr service-cluster-ip-range", NETWORKS),
+    (CONTROLLER_MANAGER, "leader-elect*", LEASE),
+    (SCHEDULER, "*kubeconfig client-ca-file *-cert-file *-key-file", CERTIFICATES),
+    (SCHEDULER, "master secure-port", ADDRESSES),
+    (SCHEDULER, "config write-config-to", OTHER_SOURCE),
+    (SCHEDULER, "leader-elect*", LEASE),
     ("etcd", "name data-dir wal-dir initial-cluster* discovery* force-new-cluster strict-reconfig-check unsafe-no-fsync", MEMBERSHIP),
     ("etcd", "advertise-client-urls initial-advertise-peer-urls listen-client-* listen-peer-urls", ADDRESSES),
     ("etcd", "*cert-file *key-file *trusted-ca-file *client-cert-auth *auto-tls *-allowed-cn *-allowed-hostname", CERTIFICATES),

@@ -16,7 +16,7 @@ use std::{
 use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
-    control_plane::change::Change,
+    control_plane::{change::Change, pods::API_SERVER},
     derived::quorum::Quorum,
     guard,
     observation::Target,
@@ -368,7 +368,7 @@ impl Convergence<'_> {
         };
         let ended = self.seen.host(node).is_ok_and(|facts| {
             let manifests = facts.manifests.get();
-            manifests.is_ok_and(|manifests| !manifests.contains_key("kube-apiserver"))
+            manifests.is_ok_and(|manifests| !manifests.contains_key(API_SERVER))
         });
         let drained = self.balancers().any(|balancer| {
             let backends = self.seen.host(balancer).and_then(|facts| {

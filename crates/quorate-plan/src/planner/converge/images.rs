@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
-    derived::dry_run::FILES,
+    control_plane::pods::{API_SERVER, STATIC_PODS},
     planner::{backups, draft::Draft},
     primitives::{image::canonical, seen::Missing},
     spec::{Cni, Role},
-    state::{self, HostState},
+    state::{
+        HostState, {self},
+    },
 };
 
 impl Convergence<'_> {
@@ -139,7 +141,7 @@ impl Convergence<'_> {
             Cni::None | Cni::Manifest { .. } => {}
         }
         match role {
-            Role::ControlPlane => roles.extend(FILES),
+            Role::ControlPlane => roles.extend(STATIC_PODS),
             Role::Worker | Role::Balancer => {}
         }
         images.extend(roles.into_iter().map(|role| self.bundled(role)));
@@ -163,8 +165,7 @@ impl Convergence<'_> {
                 .seen
                 .host(other)
                 .and_then(|facts| facts.manifests.get());
-            *other != node
-                && manifests.is_ok_and(|manifests| manifests.contains_key("kube-apiserver"))
+            *other != node && manifests.is_ok_and(|manifests| manifests.contains_key(API_SERVER))
         };
         if let Goal::Restore { .. } = self.intent.goal
             && self.voters.is_empty()
@@ -203,7 +204,7 @@ impl Convergence<'_> {
             let rendered = rendered.ok().and_then(Option::as_ref);
             let manifests = [Some(running), rendered.map(|dry_run| &dry_run.manifests)];
             for manifests in manifests.into_iter().flatten() {
-                let own = FILES.iter().filter_map(|file| manifests.get(*file));
+                let own = STATIC_PODS.iter().filter_map(|file| manifests.get(*file));
                 found.extend(own.map(|manifest| manifest.image.clone()));
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Convergence;
 use crate::{
     Goal, Missing, NodeName, Observation, Reason, Refusal, SecretTransfer, Spec, Step,
-    control_plane::{certificates::KUBERNETES, inheritance::KUBELET, settings::API_SERVER},
+    control_plane::{certificates::KUBERNETES, inheritance::KUBELET, pods::API_SERVER},
     derived::encryption,
     planner::draft::Draft,
     state,

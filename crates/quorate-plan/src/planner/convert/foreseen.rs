@@ -8,7 +8,11 @@ use super::{
     note::{Note, TAINTS},
     obstacles,
 };
-use crate::{Refusal, primitives::seen::Missing};
+use crate::{
+    Refusal,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
+    primitives::seen::Missing,
+};
 
 /// Certificates that are valid for fewer days than this are mentioned.
 const DAYS_LEFT_FEW: i64 = 30;
@@ -51,7 +55,7 @@ const KUBEADMS: [(&str, &str, &[&str]); 4] = [
         ],
     ),
     (
-        "kube-apiserver",
+        API_SERVER,
         "apiServer",
         &[
             "advertise-address",
@@ -85,7 +89,7 @@ const KUBEADMS: [(&str, &str, &[&str]); 4] = [
         ],
     ),
     (
-        "kube-controller-manager",
+        CONTROLLER_MANAGER,
         "controllerManager",
         &[
             "allocate-node-cidrs",
@@ -110,7 +114,7 @@ const KUBEADMS: [(&str, &str, &[&str]); 4] = [
         ],
     ),
     (
-        "kube-scheduler",
+        SCHEDULER,
         "scheduler",
         &[
             "authentication-kubeconfig",
@@ -340,7 +344,7 @@ fn homes(foreign: &Foreign<'_>, note: &mut impl FnMut(&str, String)) -> Result<(
 
 fn files(foreign: &Foreign<'_>, note: &mut impl FnMut(&str, String)) -> Result<(), Missing> {
     let manifests = foreign.facts.manifests.get()?;
-    if let Some(server) = manifests.get("kube-apiserver") {
+    if let Some(server) = manifests.get(API_SERVER) {
         let mut named: Vec<&str> = server.files.keys().map(String::as_str).collect();
         named.retain(|path| server.managed_encryption() != Some(path));
         if !named.is_empty() {

@@ -13,10 +13,13 @@ use super::{
 use crate::{
     NodeName, Refusal,
     control_plane::{
-        inheritance::{self, Origin},
+        inheritance::{
+            Origin, {self},
+        },
         manifest::COMPONENTS,
+        pods::{API_SERVER, STATIC_PODS},
     },
-    derived::dry_run::{FILES, NOTHING, kubelet_differences},
+    derived::dry_run::{NOTHING, kubelet_differences},
     primitives::{proxies, secrets, seen::Missing},
 };
 
@@ -97,7 +100,7 @@ pub(super) fn proxy(foreign: &Foreign<'_>) -> Result<Vec<Refusal>, Missing> {
     asked.push(spec.endpoint.host.clone());
     let manifests = foreign.facts.manifests.get()?;
     let mut lacking: BTreeMap<(String, String, String), Vec<&str>> = BTreeMap::new();
-    for file in FILES {
+    for file in STATIC_PODS {
         let Some(manifest) = manifests.get(file) else {
             continue;
         };
@@ -186,7 +189,7 @@ pub(super) fn notes(foreign: &Foreign<'_>) -> Result<Vec<Note>, Refusal> {
             ),
         );
     }
-    if let Some(server) = foreign.facts.manifests.get()?.get("kube-apiserver") {
+    if let Some(server) = foreign.facts.manifests.get()?.get(API_SERVER) {
         for (name, _) in server
             .proxies
             .iter()

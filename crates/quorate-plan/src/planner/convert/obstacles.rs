@@ -13,8 +13,9 @@ use crate::{
     control_plane::{
         adopted::{CERTIFICATES, Obstacle},
         kube_vip,
+        pods::{API_SERVER, STATIC_PODS},
     },
-    derived::{dry_run::FILES, quorum::Quorum},
+    derived::quorum::Quorum,
     guard::needed_for_snapshot,
     observation::{LARGE_PACKETS_LOST, Manifest, ManifestFault},
     planner::{existing, repair},
@@ -236,7 +237,7 @@ fn certificates(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), R
             "an external authority is not supported: new control-plane nodes could not be issued certificates",
         ));
     }
-    let Some(server) = foreign.facts.manifests.get()?.get("kube-apiserver") else {
+    let Some(server) = foreign.facts.manifests.get()?.get(API_SERVER) else {
         return Ok(());
     };
     let folder = foreign
@@ -334,14 +335,16 @@ fn proxy(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing>
 fn copies(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missing> {
     for (file, fault) in foreign.facts.manifest_faults.get()? {
         match fault {
-            ManifestFault::CopyOf(pod) if FILES.contains(&pod.as_str()) => found.push(obstacle(
-                format!(
-                    "/etc/kubernetes/manifests/{file} on {}",
-                    foreign.original.name
-                ),
-                fault.to_string(),
-                format!("move it out of that folder; {pod} restarts if it ran from this file"),
-            )),
+            ManifestFault::CopyOf(pod) if STATIC_PODS.contains(&pod.as_str()) => {
+                found.push(obstacle(
+                    format!(
+                        "/etc/kubernetes/manifests/{file} on {}",
+                        foreign.original.name
+                    ),
+                    fault.to_string(),
+                    format!("move it out of that folder; {pod} restarts if it ran from this file"),
+                ))
+            }
             ManifestFault::CopyOf(_) | ManifestFault::Unreadable(_) => {}
         }
     }
@@ -414,7 +417,7 @@ fn health_check(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), M
         return Ok(());
     }
     let manifests = foreign.facts.manifests.get()?;
-    let server = manifests.get("kube-apiserver");
+    let server = manifests.get(API_SERVER);
     let least = server.and_then(|server| server.flag("tls-min-version"));
     if least == Some("VersionTLS13") {
         found.push(obstacle(
@@ -468,7 +471,7 @@ fn unknowns(foreign: &Foreign<'_>, found: &mut Vec<Refusal>) -> Result<(), Missi
         .filter(|name| name.contains(kube_vip::NAME) && !name.contains("cloud-provider"));
     unknowns.extend(workloads.map(|name| format!("{name}: Quorate only knows kube-vip as a static pod; check that this one runs on new control-plane nodes")));
     for (name, manifest) in foreign.facts.manifests.get()? {
-        if !FILES.contains(&name.as_str())
+        if !STATIC_PODS.contains(&name.as_str())
             && foreign
                 .seen
                 .kube_vip()

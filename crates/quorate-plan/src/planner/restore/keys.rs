@@ -9,8 +9,8 @@ use crate::{
     control_plane::{
         encryption::Encryption,
         manifest::Manifest,
+        pods::API_SERVER,
         restore::{Restore, RestorePhase},
-        settings::API_SERVER,
     },
     derived::encryption::{api_server, merges},
     planner::{converge::security, draft::Draft},

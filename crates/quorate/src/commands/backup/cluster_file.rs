@@ -6,7 +6,7 @@ use quorate_base::{file, utc};
 use quorate_plan::{
     NodeName,
     backup::{BackupDescription, Layout},
-    control_plane::settings::API_SERVER,
+    control_plane::pods::{API_SERVER, CONTROLLER_MANAGER},
 };
 use serde_json::json;
 
@@ -187,7 +187,7 @@ fn network(backup: &BackupDescription, layout: &Layout) -> String {
         text += "\n  kubeProxy: false";
     }
     for (key, pod, name) in [
-        ("pods", "kube-controller-manager", "cluster-cidr"),
+        ("pods", CONTROLLER_MANAGER, "cluster-cidr"),
         ("services", API_SERVER, "service-cluster-ip-range"),
     ] {
         text.extend(flag(backup, pod, name).map(|range| format!("\n  {key}: {}", json!(range))));
