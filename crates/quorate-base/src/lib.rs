@@ -4,6 +4,7 @@
 //! - [`duration`] reads lengths of time.
 //! - [`escape`] makes untrusted text safe for terminals, logs and messages.
 //! - [`file`] writes files that are either complete or absent, also after a power loss.
+//! - [`flannel`] has the names, images and leftovers of the pod network that Quorate installs.
 //! - [`image`] splits image references.
 //! - [`lock`] locks files.
 //! - [`releases`] has everything that depends on the version of Kubernetes or etcd.
@@ -16,6 +17,7 @@ pub mod debian;
 pub mod duration;
 pub mod escape;
 pub mod file;
+pub mod flannel;
 pub mod image;
 pub mod lock;
 pub mod releases;

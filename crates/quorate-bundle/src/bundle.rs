@@ -6,11 +6,12 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use quorate_base::flannel;
 use quorate_base::version::Version;
 use thiserror::Error;
 
 use crate::arch::Arch;
-use crate::component::{FLANNEL_OBJECTS, path};
+use crate::component::path;
 use crate::folder::{MANIFEST, UNFINISHED};
 use crate::manifest::{
     BundleId, BundlePath, FileEntry, ImageRole, MANIFEST_BYTES_MAX, Manifest, ManifestError,
@@ -178,7 +179,7 @@ impl Bundle {
         let network: ipnet::Ipv4Net = pods
             .parse()
             .map_err(|_| BundleError::PodNetwork(pods.chars().take(40).collect()))?;
-        let wanted = path("manifests", FLANNEL_OBJECTS);
+        let wanted = path("manifests", flannel::MANIFEST_FILE);
         if !self.manifest.files.iter().any(|file| file.path == wanted) {
             return Err(BundleError::NoFlannel(self.dir.clone()));
         }
@@ -196,7 +197,7 @@ impl Bundle {
         let wanted = binaries
             .chain(plugins)
             .chain(images)
-            .chain([path("manifests", FLANNEL_OBJECTS)]);
+            .chain([path("manifests", flannel::MANIFEST_FILE)]);
         wanted
             .filter(|path| !self.manifest.files.iter().any(|file| file.path == *path))
             .collect()

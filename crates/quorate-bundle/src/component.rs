@@ -1,6 +1,7 @@
 //! The components of a bundle: for each one its Go packages, and the files and images made from them. Start at [`components`]. The versions are in
 //! the `go.mod` of each component's directory.
 
+use quorate_base::flannel;
 use quorate_base::releases::KubeadmTags;
 use quorate_base::version::Version;
 
@@ -307,15 +308,12 @@ fn flannel() -> Component {
             network: true,
         }],
         addons: vec![Addon {
-            file: FLANNEL_OBJECTS,
+            file: flannel::MANIFEST_FILE,
             image: ImageRole::Flannel,
         }],
         ..component("flannel", Some("github.com/flannel-io/flannel"))
     }
 }
-
-/// The file name of the manifest with Flannel's Kubernetes objects.
-pub(crate) const FLANNEL_OBJECTS: &str = "kube-flannel.yml";
 
 fn coredns() -> Component {
     Component {

@@ -5,6 +5,7 @@ use std::{
     net::IpAddr,
 };
 
+use quorate_base::flannel;
 use serde::{Deserialize, Serialize};
 
 pub use crate::spec::schedule::BackupSummary;
@@ -80,7 +81,7 @@ pub struct Layout {
 
 impl Layout {
     /// The name of Flannel in [`Self::addons`].
-    pub const FLANNEL: &str = "kube-flannel/kube-flannel-ds";
+    pub const FLANNEL: &str = flannel::DAEMON_SET;
     /// That of kube-proxy.
     pub const KUBE_PROXY: &str = "kube-system/kube-proxy";
 }

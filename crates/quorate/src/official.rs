@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_base::{releases::OFFICIAL_ETCD, version::Version};
+use quorate_base::{flannel, releases::OFFICIAL_ETCD, version::Version};
 use quorate_plan::{
     control_plane::pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},
     primitives::image::canonical,
@@ -12,15 +12,6 @@ use crate::{exit::Exit, failure::Failure};
 
 /// kubeadm's default `imageRepository`.
 const REPOSITORY: &str = "registry.k8s.io";
-
-/// Flannel, and the CNI plugin that this release of Flannel names. `imageRepository` does not apply to them: copies of Kubernetes' repository lack them.
-const FLANNEL: [(&str, &str); 2] = [
-    ("flannel", "ghcr.io/flannel-io/flannel:v0.28.4"),
-    (
-        "flannel-cni-plugin",
-        "ghcr.io/flannel-io/flannel-cni-plugin:v1.9.1-flannel1",
-    ),
-];
 
 /// Image references by role, as containerd stores them. kubeadm's configuration names the tags of etcd and CoreDNS, so a kubeadm with newer defaults
 /// runs these images too.
@@ -57,7 +48,8 @@ pub fn images(kubernetes: &str, repository: &str) -> Result<BTreeMap<String, Str
         let image = canonical(&format!("{repository}/{folder}{role}:{tag}"));
         (role.to_owned(), image)
     });
-    let flannel = FLANNEL.map(|(role, image)| (role.to_owned(), image.to_owned()));
+    // `imageRepository` does not apply to them: copies of Kubernetes' repository lack them.
+    let flannel = flannel::IMAGES.map(|(role, image)| (role.to_owned(), image.to_owned()));
     Ok(kubernetes.into_iter().chain(flannel).collect())
 }
 
@@ -94,12 +86,5 @@ mod tests {
         for minor in SUPPORTED.skip(1) {
             assert_eq!(etcd(minor - 1).blocks_etcd(etcd(minor)), None, "1.{minor}");
         }
-    }
-
-    #[test]
-    fn flannel_has_the_version_that_its_manifest_is_written_for() {
-        let (_, tag) = FLANNEL[0].1.rsplit_once(':').unwrap();
-        let modules = include_str!("../../../bundle/flannel/go.mod");
-        assert!(modules.contains(&format!("github.com/flannel-io/flannel {tag} ")));
     }
 }

@@ -21,22 +21,18 @@ pub use self::error::FetchError;
 use self::http::{Client, Expected, Url};
 pub use self::programs::{KUBERNETES, fetch_programs};
 use self::registry::Registry;
+use quorate_base::flannel;
 use quorate_base::releases::KubeadmTags;
 use quorate_base::version::Version;
 
 use crate::arch::Arch;
-use crate::component::{FLANNEL_OBJECTS, path};
+use crate::component::path;
 use crate::digest::{Content, Sha256};
 use crate::folder::{Folder, PARTIAL, at};
 use crate::manifest::{
     BundleId, BundlePath, FORMAT, FileEntry, IMAGE_REPOSITORY, ImageRole, Manifest, Origin, Role,
 };
 use crate::progress::{Outcome, Progress};
-
-/// The tag of the Flannel image that [`FLANNEL_TEXT`] needs. A test compares it with the sources.
-const FLANNEL_TAG: &str = "v0.28.4";
-/// Quorate's manifest with the Kubernetes objects for Flannel.
-const FLANNEL_TEXT: &str = include_str!("../../../../bundle/flannel/kube-flannel.yml");
 
 /// The size limit of a `.sha256` file, in bytes. It has only one line.
 const CHECKSUM_BYTES_MAX: u64 = 4 << 10;
@@ -268,25 +264,30 @@ fn items(
         image(ImageRole::KubeScheduler, "kube-scheduler", &version, true),
         image(ImageRole::KubeProxy, "kube-proxy", &version, true),
         image(ImageRole::Coredns, "coredns/coredns", tags.coredns, true),
-        image(ImageRole::Flannel, "flannel-io/flannel", FLANNEL_TAG, false),
+        image(
+            ImageRole::Flannel,
+            "flannel-io/flannel",
+            flannel::TAG,
+            false,
+        ),
     ]);
     Ok(items)
 }
 
 fn flannel_objects(folder: &Folder, image: &str) -> Result<FileEntry, FetchError> {
-    let text = FLANNEL_TEXT.replace("${IMAGE}", image);
+    let text = flannel::MANIFEST.replace("${IMAGE}", image);
     let content = Content {
         size: text.len() as u64,
         sha256: Sha256::of(text.as_bytes()),
     };
-    let place = path("manifests", FLANNEL_OBJECTS);
+    let place = path("manifests", flannel::MANIFEST_FILE);
     let entry = FileEntry {
         path: place,
         size: content.size,
         sha256: content.sha256,
         role: Role::Addon,
-        version: FLANNEL_TAG.to_owned(),
-        source: format!("bundle/flannel/{FLANNEL_OBJECTS}"),
+        version: flannel::TAG.to_owned(),
+        source: format!("bundle/flannel/{}", flannel::MANIFEST_FILE),
         built: "a text of ours, with the image's reference".into(),
         inputs: None,
         image: None,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_base::file;
+use quorate_base::{file, flannel};
 use quorate_kube::{Client, PatchKind};
 use quorate_plan::{
     HostState, Permit, Refusal,
@@ -41,11 +41,7 @@ const CAS: [&str; 3] = ["etcd/ca", "front-proxy-ca", "ca"];
 /// The add-ons whose pods read the CA only when they start, with their namespaces.
 const ADDONS: [(&str, &str, &str); 3] = [
     ("kube-proxy", "kube-system", PROXY_PODS),
-    (
-        "Flannel",
-        "kube-flannel",
-        "/apis/apps/v1/namespaces/kube-flannel/daemonsets/kube-flannel-ds",
-    ),
+    ("Flannel", flannel::NAMESPACE, flannel::DAEMON_SET_PATH),
     ("CoreDNS", "kube-system", facts::DNS),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_base::{flannel, flannel::PODS_PATH};
 use quorate_kube::{Client, PatchKind};
 use quorate_plan::{NodeName, Permit, state};
 use serde_json::{Value, json};
@@ -14,9 +15,6 @@ use crate::{
     system::shown,
 };
 
-pub(super) const DAEMON_SET: &str =
-    "/apis/apps/v1/namespaces/kube-flannel/daemonsets/kube-flannel-ds";
-const PODS: &str = "/api/v1/namespaces/kube-flannel/pods";
 const INTERFACE: &str = "FLANNELD_IFACE";
 
 const RESTARTS_WITHIN: Duration = Duration::from_secs(180);
@@ -46,16 +44,15 @@ impl Act for state::FlannelAddresses {
             json!({ "data": { Self::NOTE: null } }),
         )
         .await?;
-        let pod =
-            json!({ "spec": { "containers": [{ "name": "flanneld", "env": [variable()] }] } });
+        let pod = json!({ "spec": { "containers": [{ "name": flannel::CONTAINER, "env": [variable()] }] } });
         let changed = patch(
-            DAEMON_SET,
+            flannel::DAEMON_SET_PATH,
             json!({ "spec": { "updateStrategy": { "type": "OnDelete" }, "template": pod } }),
         )
         .await?;
         work.wait_for("the DaemonSet's controller", RESTARTS_WITHIN, || async {
             let now = client
-                .get(DAEMON_SET, ANSWER_WITHIN)
+                .get(flannel::DAEMON_SET_PATH, ANSWER_WITHIN)
                 .await
                 .map_err(|error| shown::chain(&error))?;
             let has_seen = now["status"]["observedGeneration"].as_u64()
@@ -82,7 +79,7 @@ impl Act for state::FlannelAddresses {
             }
         }
         patch(
-            DAEMON_SET,
+            flannel::DAEMON_SET_PATH,
             json!({ "spec": { "updateStrategy": { "type": "RollingUpdate" } } }),
         )
         .await?;
@@ -91,7 +88,8 @@ impl Act for state::FlannelAddresses {
 }
 
 async fn pod_on(client: &Client, node: &NodeName) -> Result<Option<Value>, ActionError> {
-    let path = format!("{PODS}?labelSelector=app%3Dflannel&fieldSelector=spec.nodeName%3D{node}");
+    let path =
+        format!("{PODS_PATH}?labelSelector=app%3Dflannel&fieldSelector=spec.nodeName%3D{node}");
     Ok(client
         .list(&path, LISTS_WITHIN)
         .await
@@ -107,7 +105,10 @@ async fn restart(
     old: &Value,
 ) -> Result<(), ActionError> {
     work.progress.say(format!("restarting Flannel on {node}"));
-    let path = format!("{PODS}/{}", old["metadata"]["name"].as_str().unwrap_or("-"));
+    let path = format!(
+        "{PODS_PATH}/{}",
+        old["metadata"]["name"].as_str().unwrap_or("-")
+    );
     present(client.delete(&path, ANSWER_WITHIN).await)
         .map_err(ActionError::kube("deleting Flannel's pod"))?;
     work.wait_every(

@@ -1,5 +1,6 @@
 //! Ensures that the pod network is applied, and that its pods are ready on every node.
 
+use quorate_base::flannel;
 use quorate_kube::{Applied, Client, Existing, FieldManager};
 use quorate_plan::{
     Permit,
@@ -21,17 +22,8 @@ use crate::{
     },
 };
 
-/// The bundle's addon for Flannel.
-const FLANNEL: &str = "kube-flannel.yml";
-
-/// The manifest that bundles are built with.
-const EMBEDDED: &str = include_str!("../../../../bundle/flannel/kube-flannel.yml");
-
 /// The first variable of Flannel's container in the manifest.
 const FIRST_VARIABLE: &str = "- name: POD_NAME\n";
-
-/// Flannel's configuration in the cluster.
-const CONFIGURATION: &str = "/api/v1/namespaces/kube-flannel/configmaps/kube-flannel-cfg";
 
 impl Act for state::Network {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
@@ -43,7 +35,7 @@ impl Act for state::Network {
                 image,
                 plugin,
             } => {
-                let there = present(client.get(CONFIGURATION, ANSWER_WITHIN).await)
+                let there = present(client.get(flannel::CONFIG_MAP_PATH, ANSWER_WITHIN).await)
                     .map_err(ActionError::kube("reading Flannel's configuration"))?;
                 let text = match plugin {
                     Some(plugin) => with_plugin(plugin),
@@ -74,13 +66,8 @@ impl Act for state::Network {
         work.progress
             .say(format!("applied {} objects", applied.len()));
         if let PodNetwork::Flannel { .. } = network {
-            network_pods::renew_tokens(
-                work,
-                &client,
-                Owner::Flannel,
-                flannel_addresses::DAEMON_SET,
-            )
-            .await?;
+            network_pods::renew_tokens(work, &client, Owner::Flannel, flannel::DAEMON_SET_PATH)
+                .await?;
             flannel_addresses::record(&client).await?;
         }
         for set in applied.iter().filter(|object| object.kind == "DaemonSet") {
@@ -114,7 +101,7 @@ fn with_plugin(image: &str) -> String {
         - name: plugins
           hostPath: { path: /opt/cni/bin, type: DirectoryOrCreate }
 ";
-    EMBEDDED
+    flannel::MANIFEST
         .replace("      initContainers:\n", &container)
         .replace("      volumes:\n", volume)
 }
@@ -123,7 +110,10 @@ fn with_plugin(image: &str) -> String {
 fn of_bundle(work: &Work<'_>) -> Result<String, ActionError> {
     let missing = |seen: &str| {
         ActionError::because(
-            format!("cannot read `{FLANNEL}` from this host's bundle"),
+            format!(
+                "cannot read `{}` from this host's bundle",
+                flannel::MANIFEST_FILE
+            ),
             seen,
             "build the bundle again, or use the one the plan was made with",
         )
@@ -135,7 +125,7 @@ fn of_bundle(work: &Work<'_>) -> Result<String, ActionError> {
     let manifest = Manifest::read(&folder, &bundle)?;
     let file = manifest
         .of(Role::Addon)
-        .find(|file| file.name() == FLANNEL)
+        .find(|file| file.name() == flannel::MANIFEST_FILE)
         .ok_or_else(|| missing("no such file"))?;
     file.check(&folder, &mut std::io::sink())?;
     let path = file.under(&folder);
@@ -221,7 +211,7 @@ mod tests {
 
     #[test]
     fn flannel_gets_both_families() {
-        let rendered = render(EMBEDDED, "10.1.0.0/16,fd00:1::/56", "x:1", false);
+        let rendered = render(flannel::MANIFEST, "10.1.0.0/16,fd00:1::/56", "x:1", false);
         let objects: Vec<Value> = serde_saphyr::from_multiple(&rendered).unwrap();
         let map = objects.iter().find(|one| one["kind"] == "ConfigMap");
         let text = map.unwrap()["data"]["net-conf.json"].as_str().unwrap();
@@ -238,7 +228,7 @@ mod tests {
 
     #[test]
     fn new_clusters_have_iptables_and_existing_ones_what_they_had() {
-        let manifest = include_str!("../../../../bundle/flannel/kube-flannel.yml");
+        let manifest = flannel::MANIFEST;
         let earlier = manifest.replace("\"EnableNFTables\": false", "\"EnableNFTables\": true");
         assert_ne!(manifest, earlier);
         for text in [manifest, &earlier] {
@@ -267,7 +257,7 @@ mod tests {
 
     #[test]
     fn flannel_connects_to_the_endpoint() {
-        let manifest = include_str!("../../../../bundle/flannel/kube-flannel.yml");
+        let manifest = flannel::MANIFEST;
         let endpoint = EndpointName {
             host: "api.demo.internal".to_owned(),
             port: 443,

@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ipnet::IpNet;
 
+use quorate_base::flannel;
+
 use super::{TOOL_WITHIN, Work, own_node};
 use crate::{
     error::ActionError,
@@ -13,14 +15,14 @@ use crate::{
     system::{command::Command, durable, shown},
 };
 
-const SUBNET_FILE: &str = "/run/flannel/subnet.env";
-
 /// The controller manager assigns the subnet, after it has won its election.
 const ASSIGNED_WITHIN: Duration = Duration::from_secs(45);
 
 /// Restarts the pods of this node in the subnet of its Node object, if they are in another one.
 pub(super) async fn follow(work: &Work<'_>) -> Result<(), ActionError> {
-    if !work.paths.at("/run/flannel").exists() || !work.paths.at("/sys/class/net/cni0").exists() {
+    if !work.paths.at(flannel::RUN_FOLDER).exists()
+        || !work.paths.at("/sys/class/net/cni0").exists()
+    {
         return Ok(());
     }
     let assigned = work.wait_for("the node's pod subnet", ASSIGNED_WITHIN, || async {
@@ -55,7 +57,7 @@ pub(super) async fn follow(work: &Work<'_>) -> Result<(), ActionError> {
         "restarting its pods in the new subnet of {gateway}"
     ));
     // No pod gets an address until Flannel has restarted and written the file again.
-    durable::remove(&work.paths.at(SUBNET_FILE))?;
+    durable::remove(&work.paths.at(flannel::SUBNET_FILE))?;
     let mut spared = BTreeSet::new();
     for name in work.seen.host(work.node)?.manifests.get()?.keys() {
         spared.extend(containers::of_pod(work.tools, &format!("{name}-{}", work.node)).await?);

@@ -7,6 +7,7 @@
 
 use std::{fs, io::ErrorKind, path::Path};
 
+use quorate_base::flannel;
 use quorate_plan::{MemberId, Missing, Observation, Permit, Quorum, kubeadm::Peer, state};
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +35,8 @@ const NOTE: &str = "reset.json";
 /// Network links that pod networks and kube-proxy create, and that are not removed with a pod.
 const LINKS: [&str; 9] = [
     "cni0",
-    "flannel.1",
-    "flannel-v6.1",
+    flannel::LINK_IPV4,
+    flannel::LINK_IPV6,
     "kube-ipvs0",
     "cilium_host",
     "cilium_vxlan",
@@ -54,7 +55,7 @@ const BPF_MAPS: &str = "/sys/fs/bpf/tc/globals";
 const STATE: [&str; 4] = [
     facts::KUBELET,
     "/var/lib/cni",
-    "/run/flannel",
+    flannel::RUN_FOLDER,
     "/run/cilium/state",
 ];
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use base64::Engine as _;
+use quorate_base::flannel;
 use quorate_kube::{Client, KubeError};
 use quorate_plan::{
     Missing, Seen,
@@ -365,7 +366,7 @@ async fn cluster_info(client: &Client) -> Result<Option<String>, KubeError> {
 }
 
 /// The namespaces whose workloads are observed.
-const NAMESPACES: [&str; 2] = ["kube-system", "kube-flannel"];
+const NAMESPACES: [&str; 2] = ["kube-system", flannel::NAMESPACE];
 
 async fn workloads(client: &Client) -> Result<BTreeMap<String, Workload>, KubeError> {
     let (workloads, mut failing) = tokio::join!(

@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
 };
 
-use quorate_base::sha256::Sha256;
+use quorate_base::{flannel, sha256::Sha256};
 use quorate_plan::{
     Seen,
     observation::{Firewall, Look, Nft, System, Unit},
@@ -135,7 +135,7 @@ fn missing_modules(paths: &Paths) -> BTreeSet<String> {
         };
         is_in_kernel || files.any(|own| own.contains(&file) && folder.join(own).exists())
     };
-    [BRIDGE_MODULE, "overlay", "vxlan", "xt_conntrack"]
+    [BRIDGE_MODULE, "overlay", flannel::MODULE, "xt_conntrack"]
         .into_iter()
         .filter(|name| !is_there(name))
         .map(str::to_owned)

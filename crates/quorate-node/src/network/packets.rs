@@ -4,6 +4,7 @@
 use std::{io, path::Path};
 
 use nix::errno::Errno;
+use quorate_base::flannel;
 use serde_json::Value;
 
 use crate::{
@@ -18,10 +19,16 @@ use crate::{
 };
 
 /// nftables tables that only kube-proxy and Flannel use, in the families `ip` and `ip6`.
-const TABLES: [&str; 3] = ["kube-proxy", "flannel-ipv4", "flannel-ipv6"];
+const TABLES: [&str; 3] = ["kube-proxy", flannel::TABLE_IPV4, flannel::TABLE_IPV6];
 
 /// Prefixes of the iptables chains that Kubernetes and pod networks create.
-const CHAINS: [&str; 5] = ["KUBE-", "FLANNEL-", "CNI-", "CILIUM_", "OLD_CILIUM_"];
+const CHAINS: [&str; 5] = [
+    "KUBE-",
+    flannel::CHAIN_PREFIX,
+    "CNI-",
+    "CILIUM_",
+    "OLD_CILIUM_",
+];
 
 /// Maximum size of the rules to read, in bytes. kube-proxy has about 1 KiB of rules for each Service.
 const RULES_BYTES_MAX: usize = 256 << 20;

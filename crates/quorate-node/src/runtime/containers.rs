@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use quorate_base::sha256::Sha256;
+use quorate_base::{flannel, sha256::Sha256};
 use tonic::Status;
 
 use super::containerd_api::call;
@@ -38,7 +38,7 @@ pub(crate) async fn of(
 /// # Errors
 /// If containerd does not respond.
 pub(crate) async fn of_flannel(tools: &Tools) -> Result<BTreeSet<String>, CommandError> {
-    let [bundled, upstream] = ["flanneld", "kube-flannel"]
+    let [bundled, upstream] = [flannel::CONTAINER, flannel::UPSTREAM_CONTAINER]
         .map(|name| format!("labels.\"io.kubernetes.container.name\"=={name}"));
     // A container has to match one of the filters.
     let named = list(tools, &["containers", "list", "-q", &bundled, &upstream]).await?;
@@ -222,7 +222,7 @@ impl Container {
         let namespace = self.labels.get("io.kubernetes.pod.namespace");
         self.state == EXITED
             && (self.image_ref == image_id || self.image_id == image_id)
-            && namespace.is_some_and(|name| name == "kube-system" || name == "kube-flannel")
+            && namespace.is_some_and(|name| name == "kube-system" || name == flannel::NAMESPACE)
     }
 }
 

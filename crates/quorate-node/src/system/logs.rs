@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use quorate_base::escape;
+use quorate_base::{escape, flannel};
 use quorate_plan::{
     control_plane::pods::STATIC_PODS,
     primitives::secrets::{
@@ -28,7 +28,7 @@ const UNITS: [&str; 5] = [
     "quorate-keepalived",
     "quorate-lb",
 ];
-const ADD_ONS: [&str; 3] = ["coredns", "kube-flannel", "kube-proxy"];
+const ADD_ONS: [&str; 3] = ["coredns", flannel::NAMESPACE, "kube-proxy"];
 
 /// How much of each log is kept. All of them have to fit into one frame.
 const BYTES_MAX: usize = 128 << 10;
@@ -92,13 +92,13 @@ pub(crate) async fn recent(paths: &Paths) -> BTreeMap<String, String> {
 /// The end of the newest log of a component's container.
 pub(crate) fn of_container(paths: &Paths, component: &str, bytes_max: u64) -> Option<Vec<u8>> {
     let container = match component {
-        "kube-flannel" => "flanneld",
+        flannel::NAMESPACE => flannel::CONTAINER,
         other => other,
     };
     let pods = fs::read_dir(paths.at("/var/log/pods")).ok()?.flatten();
     let newest = pods
         .filter(|pod| {
-            let prefixes = ["kube-system", "kube-flannel"]
+            let prefixes = ["kube-system", flannel::NAMESPACE]
                 .map(|namespace| format!("{namespace}_{component}-"));
             prefixes
                 .iter()

@@ -5,6 +5,8 @@ use std::{
     net::IpAddr,
 };
 
+use quorate_base::flannel;
+
 use super::{Judge, Problem, ProblemKind};
 use crate::{
     NodeName, Quorum,
@@ -211,7 +213,7 @@ impl Judge<'_> {
         absent.extend(api.lacks(Owner::KubeletClient)?);
         for (name, owner, is_used) in [
             (
-                "kube-flannel/kube-flannel-ds",
+                flannel::DAEMON_SET,
                 Owner::Flannel,
                 network.cni == Cni::Flannel,
             ),

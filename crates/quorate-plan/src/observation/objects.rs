@@ -1,5 +1,7 @@
 //! The objects in the API that kubeadm and the add-ons need besides their workloads. Start at [`Owner::objects`].
 
+use quorate_base::flannel;
+
 use super::ApiView;
 use crate::Missing;
 
@@ -60,12 +62,7 @@ impl Owner {
                 "kube-system/service/kube-dns",
                 "kube-system/serviceaccount/coredns",
             ],
-            Self::Flannel => &[
-                "clusterrole/flannel",
-                "clusterrolebinding/flannel",
-                "kube-flannel/configmap/kube-flannel-cfg",
-                "kube-flannel/serviceaccount/flannel",
-            ],
+            Self::Flannel => &flannel::OBJECTS,
         }
     }
 }

@@ -20,6 +20,8 @@ mod target;
 
 use std::collections::BTreeSet;
 
+use quorate_base::flannel;
+
 use super::{backups, draft::Draft, lost, preflight, remove_worker, situation, urgent};
 use crate::{
     Goal, Intent, NodeName, Observation, Planning, Refusal, Spec,
@@ -405,7 +407,7 @@ impl<'a> Convergence<'a> {
                     .intent
                     .bundle
                     .images
-                    .get("flannel")
+                    .get(flannel::IMAGE_ROLE)
                     .cloned()
                     .unwrap_or_default(),
                 plugin: self.flannel_plugin(),

@@ -1,5 +1,7 @@
 //! Prepares the operating system of existing hosts, or refuses with the command that does. Local hosts have all of it. Start at [`steps`].
 
+use quorate_base::flannel;
+
 use super::draft::Draft;
 use crate::{
     Goal, HostState, Intent, Missing, NodeName, Observation, Reason, Refusal, Spec, Step,
@@ -110,7 +112,7 @@ pub(super) fn refusals(
         })
     };
     let mut modules: Vec<&str> = system.missing_modules.iter().map(String::as_str).collect();
-    modules.retain(|name| *name != "vxlan" || spec.network.cni == Cni::Flannel);
+    modules.retain(|name| *name != flannel::MODULE || spec.network.cni == Cni::Flannel);
     if role != Role::Balancer && !modules.is_empty() {
         let way = match spec.local() {
             true => "run `modprobe br_netfilter` on this machine".to_owned(),

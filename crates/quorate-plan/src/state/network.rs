@@ -1,5 +1,6 @@
 //! The pod network is applied.
 
+use quorate_base::flannel;
 use serde::{Deserialize, Serialize};
 
 use super::{Checked, Differences, EndState, Interruption, Needed, Profile, Role, Rollback, api};
@@ -62,7 +63,7 @@ impl EndState for Network {
         }
         match network {
             PodNetwork::Flannel { .. } => {
-                api::workload(found, api, "kube-flannel/kube-flannel-ds")?;
+                api::workload(found, api, flannel::DAEMON_SET)?;
                 api::objects(found, api, Owner::Flannel)?;
             }
             // Quorate does not check the content of a user's own manifest.

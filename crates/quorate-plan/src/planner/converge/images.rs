@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_base::flannel;
+
 use super::Convergence;
 use crate::{
     Goal, NodeName, Refusal,
@@ -26,7 +28,11 @@ impl Convergence<'_> {
 
     /// The image that installs Flannel's CNI plugin, if no bundle does.
     pub(super) fn flannel_plugin(&self) -> Option<String> {
-        self.intent.bundle.images.get("flannel-cni-plugin").cloned()
+        self.intent
+            .bundle
+            .images
+            .get(flannel::PLUGIN_IMAGE_ROLE)
+            .cloned()
     }
 
     /// Refuses to mix official images and those of a bundle in a cluster that Quorate created: a new node would lack the images of the add-ons.
@@ -135,7 +141,7 @@ impl Convergence<'_> {
         let mut images = BTreeSet::new();
         match self.spec.network.cni {
             Cni::Flannel => {
-                roles.push("flannel");
+                roles.push(flannel::IMAGE_ROLE);
                 images.extend(self.flannel_plugin());
             }
             Cni::None | Cni::Manifest { .. } => {}
