@@ -240,9 +240,9 @@ pub enum Command {
     Step(commands::step::Command),
     // The earlier names of `step next` and `step run`.
     #[command(hide = true)]
-    Requests(commands::requests::Arguments),
+    Requests(commands::step::next::Arguments),
     #[command(hide = true)]
-    Provide(commands::provide::Arguments),
+    Provide(commands::step::run::Arguments),
     Hosts(commands::hosts::Arguments),
     Tunnel(commands::tunnel::Arguments),
     Explain(commands::explain::Arguments),

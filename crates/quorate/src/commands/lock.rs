@@ -1,5 +1,8 @@
 //! `quorate lock`: shows the active operation on the hosts, ends one whose operator is gone, and holds the lock over several commands.
 
+mod release;
+mod take;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
@@ -8,7 +11,6 @@ use quorate_exec::{Hosts as _, observe};
 use quorate_plan::{NodeName, Observation, observation::Fencing};
 use serde::Serialize;
 
-use super::take;
 use crate::{
     args::{FileArgument, Output, OutputArgument},
     console::Console,
@@ -37,11 +39,11 @@ pub enum Command {
     /// For tools that send Quorate's requests to the hosts themselves, such as the Ansible collection: `quorate step next FILE` prints what
     /// is next. If there is nothing to do, no lock is taken. The hosts store the operation, so that `quorate apply`, or the command of
     /// the goal, can finish it. An upgrade begins with a backup.
-    Take(Box<take::TakeArguments>),
+    Take(Box<take::Arguments>),
     /// Release a lock that was saved in a file, when the operation is finished.
     ///
     /// Keep the lock while the operation is not finished: any operator's machine can finish it, and no other operation can start meanwhile.
-    Release(take::ReleaseArguments),
+    Release(release::Arguments),
 }
 
 /// Which cluster.
@@ -81,8 +83,8 @@ pub async fn run(
     match command {
         Command::Show(arguments) => show(arguments, console, reach).await,
         Command::Break(arguments) => break_it(arguments, console, reach).await,
-        Command::Take(arguments) => take::take(arguments, console, reach).await,
-        Command::Release(arguments) => take::release(arguments, console, reach).await,
+        Command::Take(arguments) => take::run(arguments, console, reach).await,
+        Command::Release(arguments) => release::run(arguments, console, reach).await,
     }
 }
 

@@ -1,8 +1,11 @@
 //! `quorate step`: one step of a plan at a time, for a program that relays requests to the hosts.
 
+pub mod next;
+pub mod run;
+pub mod settle;
+
 use clap::Subcommand;
 
-use super::{provide, requests, settle};
 use crate::{console::Console, failure::Failure, reach::Reach};
 
 /// Run a plan step by step from another tool, such as Ansible.
@@ -17,8 +20,8 @@ Examples:
     reason = "the help of a command is written at its arguments"
 )]
 pub enum Command {
-    Next(requests::Arguments),
-    Run(provide::Arguments),
+    Next(next::Arguments),
+    Run(run::Arguments),
     Settle(settle::Arguments),
 }
 
@@ -32,8 +35,8 @@ pub async fn run(
     reach: &impl Reach,
 ) -> Result<(), Failure> {
     match command {
-        Command::Next(arguments) => requests::run(arguments, console, reach).await,
-        Command::Run(arguments) => Box::pin(provide::run(arguments, console, reach)).await,
+        Command::Next(arguments) => next::run(arguments, console, reach).await,
+        Command::Run(arguments) => Box::pin(run::run(arguments, console, reach)).await,
         Command::Settle(arguments) => Box::pin(settle::run(arguments, console, reach)).await,
     }
 }

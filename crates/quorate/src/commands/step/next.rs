@@ -12,13 +12,13 @@ use quorate_plan::{
 };
 use serde::Serialize;
 
-use super::{
-    backup::by_default,
-    goal::{GOALS, GoalArgument},
-    plan::{refused, say_rest},
-};
 use crate::{
     args::{AcceptArgument, FileArgument},
+    commands::{
+        backup::by_default,
+        goal::{GOALS, GoalArgument},
+        plan::{refused, say_rest},
+    },
     console::Console,
     exit::Exit,
     failure::Failure,

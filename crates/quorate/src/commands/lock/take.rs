@@ -1,4 +1,4 @@
-//! `quorate lock take` and `quorate lock release`: hold the lock over several commands, while another program relays requests to the hosts.
+//! `quorate lock take`: holds the lock over several commands, while another program relays requests to the hosts.
 
 use std::path::PathBuf;
 
@@ -9,17 +9,17 @@ use quorate_exec::{HostError, Hosts as _, fence, identity, observe};
 use quorate_plan::{Goal, spec::Provider};
 use serde::Serialize;
 
-use super::{
-    backup::{by_default, recipients},
-    bundle::check_components,
-    convert::{say_where_the_backup_goes, say_where_the_way_back_ends},
-    goal::GoalArgument,
-    plan::{refused, say_notes, say_rest},
-    upgrade,
-};
 use crate::{
     args::{AcceptArgument, BackupArgument, FileArgument, Output, OutputArgument},
     cluster::BackupPlace,
+    commands::{
+        backup::{by_default, recipients},
+        bundle::check_components,
+        convert::{say_where_the_backup_goes, say_where_the_way_back_ends},
+        goal::GoalArgument,
+        plan::{refused, say_notes, say_rest},
+        upgrade,
+    },
     console::Console,
     exit::Exit,
     failure::Failure,
@@ -31,7 +31,7 @@ use crate::{
 
 /// For which cluster, and where it is kept.
 #[derive(Debug, Args)]
-pub struct TakeArguments {
+pub struct Arguments {
     #[command(flatten)]
     file: FileArgument,
     /// The file to write.
@@ -47,14 +47,6 @@ pub struct TakeArguments {
     output: OutputArgument,
 }
 
-/// Which one.
-#[derive(Debug, Args)]
-pub struct ReleaseArguments {
-    /// The lock file that `quorate lock take` wrote.
-    #[arg(value_name = "LOCK_FILE")]
-    fence: PathBuf,
-}
-
 #[derive(Serialize)]
 struct Taken {
     cluster: String,
@@ -68,8 +60,8 @@ struct Taken {
 ///
 /// # Errors
 /// If something was refused or not observed, or a host does not acknowledge the lock.
-pub(super) async fn take(
-    arguments: &TakeArguments,
+pub(super) async fn run(
+    arguments: &Arguments,
     console: &mut Console,
     reach: &impl Reach,
 ) -> Result<(), Failure> {
@@ -174,46 +166,4 @@ pub(super) async fn take(
             }
         },
     }
-}
-
-/// Releases the lock.
-///
-/// # Errors
-/// If the file is no lock file, or a host continues to report the operation.
-pub(super) async fn release(
-    arguments: &ReleaseArguments,
-    console: &mut Console,
-    reach: &impl Reach,
-) -> Result<(), Failure> {
-    let held = FenceFile::read(&arguments.fence)?;
-    let cluster = held.cluster(reach.directories()?);
-    let intent = &held.claim.intent;
-    let world = reach.world(&cluster, intent).await?;
-    let mut left = 0;
-    for (node, _, role) in intent.machines() {
-        match world.hosts.release(node, held.claim.fence).await {
-            Ok(()) => {}
-            // Another operator has taken over the lock, so that there is nothing to release.
-            Err(error @ HostError::Refused { .. }) => {
-                console.warn(format!("{node}: {}", escape::text(&error.to_string())));
-            }
-            // A host that has left the cluster may be gone. No later operation needs its lock.
-            Err(error) if role.is_none() => {
-                console.warn(format!("{node}: {}", escape::text(&error.to_string())));
-            }
-            Err(error) => {
-                left += 1;
-                console.failure(&Failure::from_error(Exit::StepFailed, &error));
-            }
-        }
-    }
-    let seen = observe(&world, intent).await;
-    by_default::released(&cluster, intent, &seen)?;
-    known::forget_reset(&cluster, intent, &seen, console)?;
-    if left > 0 {
-        let message = format!("the lock is still held on {}", counted(left, "host"));
-        return Err(Failure::new(Exit::StepFailed, message)
-            .hint("it only blocks other operations; `quorate lock break` releases it"));
-    }
-    Ok(())
 }

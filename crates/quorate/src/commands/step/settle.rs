@@ -3,9 +3,9 @@
 use clap::Args;
 use quorate_plan::Goal;
 
-use super::operation;
 use crate::{
     args::{AcceptArgument, FileArgument},
+    commands::operation,
     console::Console,
     failure::Failure,
     reach::{Reach, wanted},

@@ -7,7 +7,7 @@ use clap::Args;
 use quorate_exec::relayed;
 use serde::Serialize;
 
-use super::requests::ended;
+use super::next::ended;
 use crate::{
     args::{Output, OutputArgument},
     console::Console,
