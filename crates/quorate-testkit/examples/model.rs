@@ -1,4 +1,4 @@
-//! Explores one procedure within the given bounds: `model one-to-three runs=2,1 faults=2 kill=1 power-cut=1 [seconds=60]`. The default of an omitted
+//! Explores one procedure within the given bounds: `model one-to-three runs=2,1 faults=2 kill=1 power-loss=1 [seconds=60]`. The default of an omitted
 //! bound is zero. `docs/contributing/design/model.md` explains the bounds and lists how long the procedures take.
 
 use std::{process::ExitCode, time::Duration};

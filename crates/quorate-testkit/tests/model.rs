@@ -29,7 +29,7 @@ fn narrow() -> Vec<Exploration> {
     let bounds = || {
         Bounds::none()
             .runs(2, 0)
-            .faults(1, &[(Fault::Kill, 1), (Fault::LoseReply, 1)])
+            .faults(1, &[(Fault::Kill, 1), (Fault::DropReply, 1)])
     };
     [five_to_three as fn() -> Procedure, replace_dead, repair]
         .into_iter()
@@ -42,14 +42,14 @@ fn narrow() -> Vec<Exploration> {
 const OPERATORS: [(Fault, u8); 5] = [
     (Fault::Kill, 1),
     (Fault::Sleep, 1),
-    (Fault::LoseReply, 1),
+    (Fault::DropReply, 1),
     (Fault::StaleLook, 1),
     (Fault::Silence, 1),
 ];
 
 /// Faults of hosts.
 const HOSTS: [(Fault, u8); 7] = [
-    (Fault::PowerCut, 1),
+    (Fault::PowerLoss, 1),
     (Fault::Isolate, 1),
     (Fault::Cut, 1),
     (Fault::Hide, 1),

@@ -152,7 +152,7 @@ fn script(rng: &mut Rng, nodes: &[NodeName]) -> Script {
             2 => Fault::KillAfter,
             3 | 4 => Fault::DropReply,
             5 => Fault::Silence(time(rng)),
-            6 => Fault::PowerCut(node, time(rng)),
+            6 => Fault::PowerLoss(node, time(rng)),
             7 => Fault::Isolate(node, time(rng)),
             8 => Fault::Freeze(node, time(rng)),
             9 => Fault::Stale(node, time(rng)),

@@ -184,7 +184,7 @@ impl Process {
                         self.shared.now().unreachable.insert(node.clone(), until);
                     }
                 }
-                Fault::PowerCut(..)
+                Fault::PowerLoss(..)
                 | Fault::Isolate(..)
                 | Fault::Freeze(..)
                 | Fault::Elect(_)
@@ -257,7 +257,7 @@ impl Process {
 fn befall(inner: &mut Inner, fault: Fault) {
     inner.at_rest = false;
     match fault {
-        Fault::PowerCut(node, time) => {
+        Fault::PowerLoss(node, time) => {
             inner.world.power_off(&node);
             drop_job(inner, &node);
             inner.later(time, Due::PowerOn(node));

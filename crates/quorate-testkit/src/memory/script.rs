@@ -20,7 +20,7 @@ pub enum Fault {
     /// The host of the request does not respond to operators for that long. It continues its task.
     Silence(Duration),
     /// A machine loses power for that long.
-    PowerCut(NodeName, Duration),
+    PowerLoss(NodeName, Duration),
     /// A machine is disconnected from its peers for that long.
     Isolate(NodeName, Duration),
     /// Every process of a machine stops for that long.

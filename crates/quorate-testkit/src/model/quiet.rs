@@ -103,7 +103,7 @@ impl Rules {
         // What may be true at the end depends on whether data was lost or a host was hit, not on how often.
         at.spent = [0; FAULTS];
         at.spent[Fault::LoseData as usize] = u8::from(state.lost());
-        at.spent[Fault::PowerCut as usize] = u8::from(state.struck());
+        at.spent[Fault::PowerLoss as usize] = u8::from(state.struck());
         at
     }
 

@@ -92,8 +92,8 @@ impl Rules {
             }
             actions.push(Action::Work { slot });
             actions.push(Action::Expire { slot });
-            if running.by != NOBODY && self.may(state, Fault::LoseReply) {
-                let fault = Fault::LoseReply;
+            if running.by != NOBODY && self.may(state, Fault::DropReply) {
+                let fault = Fault::DropReply;
                 actions.push(Action::Fault { slot, fault });
             }
         }
@@ -109,7 +109,7 @@ impl Rules {
     /// The faults that can hit hosts, and the recovery from them.
     fn fault_actions(&self, state: &State, actions: &mut Vec<Action>) {
         let faults = [
-            Fault::PowerCut,
+            Fault::PowerLoss,
             Fault::Isolate,
             Fault::Cut,
             Fault::Hide,
@@ -196,7 +196,7 @@ impl Rules {
     fn inject(&self, state: &State, slot: usize, fault: Fault) -> Option<State> {
         let mut next = state.clone();
         next.spent[fault as usize] += 1;
-        if fault == Fault::LoseReply {
+        if fault == Fault::DropReply {
             next.tasks[slot].by = NOBODY;
             return Some(next);
         }
@@ -209,12 +209,12 @@ impl Rules {
             return None;
         }
         match fault {
-            Fault::PowerCut | Fault::LoseData | Fault::LoseDisk => {
+            Fault::PowerLoss | Fault::LoseData | Fault::LoseDisk => {
                 next.tasks[slot] = RunningTask::default();
             }
             Fault::Kill
             | Fault::Sleep
-            | Fault::LoseReply
+            | Fault::DropReply
             | Fault::StaleLook
             | Fault::Silence
             | Fault::Isolate

@@ -149,13 +149,13 @@ pub enum Fault {
     /// An operator's machine sleeps: hosts see its connections close, and later it continues.
     Sleep,
     /// The response of a host is lost.
-    LoseReply,
+    DropReply,
     /// An observation contains the previous state of one host.
     StaleLook,
     /// An observation lacks one host.
     Silence,
     /// A machine loses power until it is switched on.
-    PowerCut,
+    PowerLoss,
     /// A machine is disconnected from its peers, but not from the operator, until the network recovers.
     Isolate,
     /// A machine is disconnected from its peers and the operators, until the network recovers.
@@ -180,10 +180,10 @@ impl Fault {
     pub const ALL: [Self; FAULTS] = [
         Self::Kill,
         Self::Sleep,
-        Self::LoseReply,
+        Self::DropReply,
         Self::StaleLook,
         Self::Silence,
-        Self::PowerCut,
+        Self::PowerLoss,
         Self::Isolate,
         Self::Cut,
         Self::Hide,
@@ -195,7 +195,7 @@ impl Fault {
 
     /// Faults after which a host may differ from what was observed a moment ago.
     pub const OF_HOSTS: [Self; 7] = [
-        Self::PowerCut,
+        Self::PowerLoss,
         Self::Isolate,
         Self::Cut,
         Self::Hide,
@@ -209,10 +209,10 @@ impl Fault {
         match self {
             Self::Kill => "kill",
             Self::Sleep => "sleep",
-            Self::LoseReply => "lose-reply",
+            Self::DropReply => "drop-reply",
             Self::StaleLook => "stale-look",
             Self::Silence => "silence",
-            Self::PowerCut => "power-cut",
+            Self::PowerLoss => "power-loss",
             Self::Isolate => "isolate",
             Self::Cut => "cut",
             Self::Hide => "hide",

@@ -204,8 +204,8 @@ impl Rules {
             Action::Fault { slot, fault } => {
                 let node = node(slot);
                 match fault {
-                    Fault::LoseReply => format!("the answer of {node} is lost"),
-                    Fault::PowerCut => format!("{node} loses power"),
+                    Fault::DropReply => format!("the answer of {node} is lost"),
+                    Fault::PowerLoss => format!("{node} loses power"),
                     Fault::Isolate => format!("{node} is cut off from its peers"),
                     Fault::Cut => format!("{node} is cut off from everybody"),
                     Fault::Hide => format!("operators do not reach {node}; its peers do"),

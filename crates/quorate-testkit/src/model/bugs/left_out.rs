@@ -86,7 +86,7 @@ pub(super) const BUGS: &[Bug] = &[
         bounds: || {
             Bounds::none()
                 .runs(1, 0)
-                .faults(2, &[(Fault::PowerCut, 1), (Fault::LoseData, 1)])
+                .faults(2, &[(Fault::PowerLoss, 1), (Fault::LoseData, 1)])
                 .pace(Pace::Strides)
         },
     },

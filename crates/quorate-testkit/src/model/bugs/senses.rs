@@ -43,7 +43,7 @@ pub(super) const BUGS: &[Bug] = &[
         does: "reboots a node while another is off, because etcd still lists it",
         decisions: || seeing!(listed_is_healthy),
         procedure: procedure::reboot,
-        bounds: || with(Fault::PowerCut),
+        bounds: || with(Fault::PowerLoss),
     },
     Bug {
         name: "ignores-alarms",

@@ -128,7 +128,7 @@ impl Engine {
             Deed::Strike { slot, fault } => {
                 let node = &self.nodes[slot];
                 match fault {
-                    Fault::PowerCut => world.power_off(node),
+                    Fault::PowerLoss => world.power_off(node),
                     Fault::Isolate => world.machine_mut(node).isolated = true,
                     Fault::Cut => world.cut(node),
                     Fault::Hide => world.machine_mut(node).unreachable = true,
@@ -138,7 +138,7 @@ impl Engine {
                     Fault::Alarm => world.raise_alarm(node, "NOSPACE"),
                     Fault::Kill
                     | Fault::Sleep
-                    | Fault::LoseReply
+                    | Fault::DropReply
                     | Fault::StaleLook
                     | Fault::Silence => unreachable!("these are about operators"),
                 }
