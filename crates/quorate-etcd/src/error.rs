@@ -158,37 +158,6 @@ impl EtcdError {
         self.to_string().contains("revision has been compacted")
     }
 
-    /// Whether a write that failed with this error may still have taken effect.
-    ///
-    /// `false` is certain. `true` means that the caller has to read the current state before it decides. Unknown errors also return `true`.
-    pub fn may_have_applied(&self) -> bool {
-        match self {
-            EtcdError::Broken { .. }
-            | EtcdError::Deadline { .. }
-            | EtcdError::Malformed { .. }
-            | EtcdError::LeaderChanged
-            | EtcdError::Other { .. } => true,
-            // The write that exceeds the quota is applied *and* returns this error, on every member that notices that the quota is exceeded.
-            EtcdError::NoSpace => true,
-            EtcdError::Unreachable { .. }
-            | EtcdError::NoLeader { .. }
-            | EtcdError::NotLeader
-            | EtcdError::IsLearner { .. }
-            | EtcdError::TooManyLearners
-            | EtcdError::UnhealthyCluster
-            | EtcdError::NotEnoughStarted
-            | EtcdError::LearnerNotReady
-            | EtcdError::NotALearner
-            | EtcdError::MemberNotFound
-            | EtcdError::PeerUrlExists
-            | EtcdError::BadTransferee
-            | EtcdError::RequestTooLarge
-            | EtcdError::Corrupt
-            | EtcdError::Denied { .. }
-            | EtcdError::SnapshotDamaged { .. } => false,
-        }
-    }
-
     /// The error for a call that got no response before its deadline.
     pub(crate) fn deadline(endpoint: &str, call: &'static str, waited: Duration) -> EtcdError {
         EtcdError::Deadline {
@@ -371,12 +340,9 @@ mod tests {
                 ),
                 "{err:?}"
             );
-            assert!(err.may_have_applied());
         }
-        // If the leader changes during a write, the write may or may not have been applied.
         let changed = read(Code::Unavailable, "etcdserver: leader changed");
         assert!(matches!(changed, EtcdError::LeaderChanged));
-        assert!(changed.may_have_applied());
     }
 
     #[test]

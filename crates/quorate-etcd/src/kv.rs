@@ -206,7 +206,7 @@ impl Client {
     /// Writes a key and returns the new revision.
     ///
     /// # Errors
-    /// See [`EtcdError`], especially [`EtcdError::may_have_applied`].
+    /// See [`EtcdError`]. The change may have taken effect all the same.
     pub async fn put(&self, key: &[u8], value: &[u8], within: Duration) -> Result<i64, EtcdError> {
         const CALL: &str = "/etcdserverpb.KV/Put";
         let answer: wire::HeaderOnly = self

@@ -50,7 +50,7 @@ impl Client {
     /// Writes a key with a lease if it was last modified at `mod_revision`, or does not exist and that is 0. Returns whether it was written.
     ///
     /// # Errors
-    /// See [`EtcdError`], especially [`EtcdError::may_have_applied`].
+    /// See [`EtcdError`]. The change may have taken effect all the same.
     pub async fn put_if_unchanged(
         &self,
         key: &[u8],

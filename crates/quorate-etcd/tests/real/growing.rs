@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_etcd::{ConnectError, EtcdError, MemberId};
 
-use crate::lab::{Lab, SOON, eventually};
+use crate::lab::{Lab, SOON, eventually, may_have_applied};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_grows_to_three_by_learners() {
@@ -23,7 +23,7 @@ async fn one_grows_to_three_by_learners() {
     assert!(added.is_learner && !added.has_started());
     let early = m1.member_promote(added.id, SOON).await.unwrap_err();
     assert!(matches!(early, EtcdError::LearnerNotReady), "{early:?}");
-    assert!(!early.may_have_applied());
+    assert!(!may_have_applied(&early));
     let second = m1
         .member_add_learner(&lab.peer_url(3), SOON)
         .await
@@ -139,7 +139,7 @@ async fn adding_needs_a_majority_of_the_larger_cluster() {
     // Of four members (three and the new one, which counts as down) two are connected, but three are needed.
     lab.kill(3);
     let refused = refused_as_unhealthy(&lab, 5).await;
-    assert!(!refused.may_have_applied());
+    assert!(!may_have_applied(&refused));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -187,7 +187,7 @@ async fn a_dead_learner_is_promoted_and_takes_the_quorum_with_it() {
         .await
         .unwrap_err();
     assert!(matches!(lost, EtcdError::Deadline { .. }), "{lost:?}");
-    assert!(lost.may_have_applied());
+    assert!(may_have_applied(&lost));
     eventually(SOON, "the first member steps down", || async {
         m1.status(SOON).await.ok().filter(|s| s.leader.is_none())
     })

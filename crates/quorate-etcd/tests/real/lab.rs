@@ -21,6 +21,19 @@ use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, 
 /// Long enough for a call on a busy machine.
 pub const SOON: Duration = Duration::from_secs(5);
 
+/// Whether a write that failed with this error may still have taken effect. The write that exceeds the quota does.
+pub fn may_have_applied(error: &EtcdError) -> bool {
+    matches!(
+        error,
+        EtcdError::Broken { .. }
+            | EtcdError::Deadline { .. }
+            | EtcdError::Malformed { .. }
+            | EtcdError::LeaderChanged
+            | EtcdError::Other { .. }
+            | EtcdError::NoSpace
+    )
+}
+
 /// Finds the etcd binary. If there is none, prints why the test is skipped and returns `None`.
 ///
 /// Checks `QUORATE_ETCD`, then `target/bundle*/bin/etcd`. The version must be 3.6, because the tests check the rules of that version.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_etcd::{EtcdError, MemberId};
 
-use crate::lab::{Lab, SOON, eventually};
+use crate::lab::{Lab, SOON, eventually, may_have_applied};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_judges_the_members_that_are_connected() {
@@ -82,7 +82,7 @@ async fn two_voters_and_one() {
     let one = m1.status(SOON).await.unwrap().member_id;
     let last = m1.member_remove(one, SOON).await.unwrap_err();
     assert!(matches!(last, EtcdError::NotEnoughStarted), "{last:?}");
-    assert!(!last.may_have_applied());
+    assert!(!may_have_applied(&last));
 
     // With two voters, a connected one can be removed only after it has been connected for 5 s.
     lab.join(1, 2, &[1, 2]).await;

@@ -7,7 +7,7 @@ use std::{
 
 use quorate_etcd::{Client, ConnectError, EtcdError, Hello, Timeouts, answers};
 
-use crate::lab::{Authority, Lab, SOON, eventually};
+use crate::lab::{Authority, Lab, SOON, eventually, may_have_applied};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_certificates_are_told_apart_from_silence() {
@@ -35,7 +35,7 @@ async fn foreign_certificates_are_told_apart_from_silence() {
         ),
         "{err:?}"
     );
-    assert!(!err.may_have_applied());
+    assert!(!may_have_applied(&err));
 
     // The member does not trust the client's CA.
     let client = Client::connect(
@@ -49,7 +49,7 @@ async fn foreign_certificates_are_told_apart_from_silence() {
         panic!("{err:?}")
     };
     assert!(matches!(source, ConnectError::Tls(_)), "{err:?}");
-    assert!(!err.may_have_applied());
+    assert!(!may_have_applied(&err));
     eprintln!("a stranger's certificate: {source:?}");
 
     // The member's certificate is valid for other addresses only.
@@ -88,7 +88,7 @@ async fn foreign_certificates_are_told_apart_from_silence() {
         panic!("{err:?}")
     };
     assert_eq!(source.kind(), std::io::ErrorKind::ConnectionRefused);
-    assert!(!err.may_have_applied());
+    assert!(!may_have_applied(&err));
 
     // A client without TLS cannot use a member that requires it.
     let plain = lab.client_url(1).replace("https", "http");
@@ -116,7 +116,7 @@ async fn a_stopped_member_is_a_deadline() {
         matches!(err, EtcdError::Deadline { answer: None, .. }),
         "{err:?}"
     );
-    assert!(err.may_have_applied());
+    assert!(may_have_applied(&err));
     assert!(
         started.elapsed() < Duration::from_secs(3),
         "{:?}",
@@ -142,7 +142,7 @@ async fn a_stopped_member_is_a_deadline() {
         ),
         "{err:?}"
     );
-    assert!(!err.may_have_applied());
+    assert!(!may_have_applied(&err));
     lab.thaw(1);
     m1.put(b"c", b"1", SOON).await.unwrap();
     eprintln!(
@@ -182,7 +182,7 @@ async fn without_a_quorum_a_member_still_says_so() {
         ("list", list.unwrap_err()),
         ("remove", remove.unwrap_err()),
     ] {
-        eprintln!("{what}: {err} may_have_applied={}", err.may_have_applied());
+        eprintln!("{what}: {err} may_have_applied={}", may_have_applied(&err));
         if what == "remove" {
             assert!(matches!(err, EtcdError::UnhealthyCluster), "{err:?}");
         } else {

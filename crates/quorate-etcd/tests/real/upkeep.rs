@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_etcd::{AlarmKind, EtcdError, MemberId};
 
-use crate::lab::{Lab, SOON, eventually};
+use crate::lab::{Lab, SOON, eventually, may_have_applied};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_moves_only_from_the_leader_to_a_voter() {
@@ -86,7 +86,7 @@ async fn keys() {
             matches!(large, EtcdError::RequestTooLarge),
             "{bytes} bytes: {large:?}"
         );
-        assert!(!large.may_have_applied());
+        assert!(!may_have_applied(&large));
     }
     m1.put(b"large", &vec![0; 1 << 20], SOON).await.unwrap();
 }
