@@ -67,6 +67,8 @@ impl Style {
 pub struct Paint {
     /// Whether to write escape sequences.
     pub colour: bool,
+    /// Whether the text goes to a terminal, where no script reads it.
+    pub terminal: bool,
 }
 
 impl Paint {
@@ -194,6 +196,7 @@ impl Console {
     pub fn paint_out(&self) -> Paint {
         Paint {
             colour: self.environment.colour(self.choice, self.terminal.stdout),
+            terminal: self.terminal.stdout,
         }
     }
 
@@ -201,6 +204,7 @@ impl Console {
     pub fn paint_err(&self) -> Paint {
         Paint {
             colour: self.environment.colour(self.choice, self.terminal.stderr),
+            terminal: self.terminal.stderr,
         }
     }
 

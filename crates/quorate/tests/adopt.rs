@@ -241,7 +241,7 @@ fn judge(intent: &Intent, seen: &Observation, recorded: &str) -> String {
     }
     let seen: Observation = serde_json::from_value(seen).unwrap();
     let adoption = adoption::assess(&intent, &seen);
-    let paint = Paint { colour: false };
+    let paint = Paint::default();
     show::adoption::text(&intent, &seen, &adoption, false, paint)
         + &show::refusal::all(&adoption.findings, paint)
 }

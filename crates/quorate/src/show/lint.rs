@@ -82,11 +82,10 @@ pub fn text(report: &Report<'_>, paint: Paint) -> String {
         for (label, text) in [("why:", &finding.why), ("fix:", &finding.fix)] {
             out += &format!("    {} {text}\n", paint.paint(Style::Bold, label));
         }
-        // A script that searches the output for the earlier name still finds it.
-        let earlier = finding.code.json_name();
-        if earlier != finding.code.name() {
-            let note = paint.paint(Style::Bold, "note:");
-            out += &format!("    {note} formerly {word}[{earlier}], which JSON still uses\n");
+        // A script may search the output for either name.
+        let alias = finding.code.json_name();
+        if !paint.terminal && alias != finding.code.name() {
+            out += &format!("    alias: {word}[{alias}]\n");
         }
     }
     let mut rest: BTreeMap<String, usize> = BTreeMap::new();
@@ -152,6 +151,12 @@ mod tests {
         let end =
             "protection-lifted: 281 more, which `-o json` names\nplan: 1 error, 300 warnings\n";
         assert!(shown.ends_with(end), "{shown}");
+        let terminal = Paint {
+            terminal: true,
+            ..Paint::default()
+        };
+        let shown = text(&Report::new("plan", &findings), terminal);
+        assert!(!shown.contains("master-destroyed"), "{shown}");
     }
 
     #[test]

@@ -24,13 +24,9 @@ pub fn text(refusal: &Refusal, paint: Paint) -> String {
             paint.paint(Style::Bold, "hint:")
         );
     }
-    // A script that searches the output for the earlier name still finds it.
-    if code.json_name() != code.name() {
-        out += &format!(
-            "    {} formerly refused[{}], which JSON still uses\n",
-            paint.paint(Style::Bold, "note:"),
-            code.json_name()
-        );
+    // A script may search the output for either name.
+    if !paint.terminal && code.json_name() != code.name() {
+        out += &format!("    alias: refused[{}]\n", code.json_name());
     }
     out
 }
