@@ -116,7 +116,7 @@ impl FaultResult {
             self.not_ready()
         ));
         lines.push(format!(
-            "{} writes acknowledged, {} lost, {} never answered",
+            "{} writes acknowledged, {} lost; {} more got no response",
             self.acknowledged_writes,
             self.lost(),
             self.unknown_writes

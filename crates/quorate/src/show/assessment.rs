@@ -13,7 +13,7 @@ use quorate_plan::{
 };
 use serde::Serialize;
 
-use super::{counted, plan::losses, size, table::Table};
+use super::{counted, size, table::Table};
 use crate::{
     console::{Paint, Style},
     exit::Exit,
@@ -262,7 +262,7 @@ fn version(seen: &Observation, node: &NodeName) -> Option<String> {
 fn survives(tolerance: usize) -> String {
     match tolerance {
         0 => "no".to_owned(),
-        n => format!("yes, {}", losses(n)),
+        n => format!("yes, {n} at a time"),
     }
 }
 

@@ -320,7 +320,7 @@ impl Voters {
         };
         let text = match change {
             Change::Interrupt { .. } => format!(
-                "{healthy_then} of {voters} voters meanwhile, needs {}",
+                "{healthy_then} of {voters} voters stay up, and a quorum needs {}",
                 needed(voters)
             ),
             Change::Bootstrap { .. }
@@ -328,7 +328,7 @@ impl Voters {
             | Change::AddVoter { .. }
             | Change::RemoveMember { .. } => {
                 format!(
-                    "voters {voters} -> {then}, needs {}, survives {}",
+                    "voters {voters} -> {then}; a quorum needs {}, so it survives {}",
                     needed(then),
                     losses(tolerance(then, healthy_then))
                 )
@@ -346,7 +346,7 @@ impl Voters {
 }
 
 /// `no loss`, `1 loss`, `2 losses`.
-pub fn losses(n: usize) -> String {
+fn losses(n: usize) -> String {
     match n {
         0 => "no loss".to_owned(),
         1 => "1 loss".to_owned(),
@@ -382,11 +382,11 @@ mod tests {
         let node = "cp-2".parse().unwrap();
         assert_eq!(
             voters.after(&Change::AddVoter { node }),
-            "voters 1 -> 2, needs 2, survives no loss"
+            "voters 1 -> 2; a quorum needs 2, so it survives no loss"
         );
         assert_eq!(
             voters.after(&remove("a1")),
-            "voters 2 -> 1, needs 1, survives no loss"
+            "voters 2 -> 1; a quorum needs 1, so it survives no loss"
         );
     }
 }

@@ -209,7 +209,7 @@ impl Convergence<'_> {
         if self.spec.installs_nothing {
             draft.refuse(Refusal::UnfitHost {
                 node: node.clone(),
-                expected: "components to install on it".into(),
+                expected: "a source of components to install".into(),
                 seen: "`components: { source: hosts }` in the cluster file".into(),
             });
             return;

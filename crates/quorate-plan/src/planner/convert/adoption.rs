@@ -293,7 +293,7 @@ fn readiness(command: &str, refused: Vec<Refusal>, other: Option<&str>) -> Note 
     let what = match problems.first() {
         None => "ready".to_owned(),
         Some(first) if problems.len() == 1 => format!("ready after 1 fix: {first}"),
-        Some(first) => format!("ready after {} fixes, such as: {first}", problems.len()),
+        Some(first) => format!("ready after {} fixes; one of them: {first}", problems.len()),
     };
     Note {
         about: command.to_owned(),
