@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_backup::store::Store;
 use quorate_base::escape;
-use quorate_exec::{HostError, Hosts as _, fence, identity, observe};
+use quorate_exec::{fence, identity};
 use quorate_plan::{Goal, spec::Provider};
 use serde::Serialize;
 
