@@ -93,6 +93,11 @@ impl Tally {
         self.failed += failed;
         self.skipped += skipped;
     }
+
+    /// A run without any passed check is no success, but those that passed on this commit before count.
+    fn is_success(self, ci: bool, green_before: usize) -> bool {
+        self.failed == 0 && self.passed + green_before > 0 && !(ci && self.skipped > 0)
+    }
 }
 
 /// A run of the tests.
@@ -253,7 +258,7 @@ impl Test<'_> {
             eprintln!("    {:<28} {:>12}", job.name, seconds(job.expected));
         }
         if self.ci {
-            eprintln!("This is CI: a chain that cannot run is an error.");
+            eprintln!("This is CI: a test that cannot run is an error.");
         }
         if self.runs.commit().is_none() {
             eprintln!("Files differ from the last commit: `--resume` will not know these results.");
@@ -344,7 +349,11 @@ impl Test<'_> {
         Ok(())
     }
 
-    fn end(self) -> ExitCode {
+    fn end(mut self) -> ExitCode {
+        if self.ci && self.tally.skipped > 0 {
+            self.failures
+                .push("CI skips nothing: see the list above".to_owned());
+        }
         if !self.skipped.is_empty() {
             eprintln!("\nSkipped:");
             for what in &self.skipped {
@@ -368,8 +377,7 @@ impl Test<'_> {
             skipped,
         } = self.tally;
         println!("{passed} passed, {failed} failed, {skipped} skipped");
-        // A run without any passed check is no success, but those that passed on this commit before count.
-        if failed == 0 && passed + self.green_before > 0 {
+        if self.tally.is_success(self.ci, self.green_before) {
             ExitCode::SUCCESS
         } else {
             ExitCode::FAILURE
@@ -407,6 +415,18 @@ mod tests {
         ] {
             assert!(!needs_hosts(line), "{line}");
         }
+    }
+
+    #[test]
+    fn a_skipped_test_fails_only_in_ci() {
+        let tally = |skipped| Tally {
+            passed: 5,
+            failed: 0,
+            skipped,
+        };
+        assert!(tally(0).is_success(true, 0));
+        assert!(tally(1).is_success(false, 0));
+        assert!(!tally(1).is_success(true, 0));
     }
 
     #[test]
