@@ -9,6 +9,7 @@ mod build;
 mod chart;
 mod claims;
 mod conda;
+mod dependencies;
 mod durations;
 mod fences;
 mod identifiers;
@@ -52,6 +53,8 @@ enum Task {
     Quickstart(quickstart::Options),
     /// Everything that checks the project: format, lints, unit, snapshot, simulation and live tests.
     Test(test::Options),
+    /// Look the dependencies up in RustSec's database of advisories, which this downloads.
+    Advisories,
     /// Copy the durations of the tests that passed here into tests/durations.tsv, by which shards are balanced.
     Durations,
     /// Draw the chart of docs/performance.md from its table.
@@ -93,6 +96,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     match arguments.task {
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Test(options) => test::run(&options),
+        Task::Advisories => dependencies::advisories(),
         Task::Durations => durations::run(),
         Task::Chart => chart::run(),
         Task::Bench(options) => bench::run(&options),
