@@ -159,11 +159,13 @@ pub fn run() -> Result<ExitCode> {
         "{passed} passed, {failed} failed, {} skipped",
         skipped.len()
     );
-    // A run without any passed check is no success.
-    Ok(match failed == 0 && passed > 0 {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
-    })
+    // A run without any passed check is no success, and CI skips nothing.
+    Ok(
+        match failed == 0 && passed > 0 && (skipped.is_empty() || !ci) {
+            true => ExitCode::SUCCESS,
+            false => ExitCode::FAILURE,
+        },
+    )
 }
 
 /// Runs the tests of a tier. In CI, a missing Python or PyPI package is an error, because these are available everywhere. The scripts look for all
