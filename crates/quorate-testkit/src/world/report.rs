@@ -8,7 +8,6 @@ use std::{
 use quorate_plan::{
     Missing, NodeName, Seen,
     control_plane::pods::STATIC_PODS,
-    derived::dry_run,
     observation::{
         ApiView, EndpointAnswer, EndpointView, EtcdData, EtcdView, HostFacts, HostReport,
         HostsLine, Machine, Member, Power, StaticPod, Unit, Workload,

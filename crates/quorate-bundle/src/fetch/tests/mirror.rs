@@ -241,7 +241,7 @@ pub(super) fn complete(mirror: &Mirror) {
         ("kube-scheduler", "v1.35.4"),
         ("kube-proxy", "v1.35.4"),
         ("coredns/coredns", "v1.13.1"),
-        ("flannel-io/flannel", super::super::FLANNEL_TAG),
+        ("flannel-io/flannel", quorate_base::flannel::TAG),
     ] {
         image(mirror, name, tag);
     }

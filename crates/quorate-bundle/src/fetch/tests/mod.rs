@@ -275,8 +275,10 @@ async fn what_must_be_there_is_named_when_it_is_not() {
 async fn what_only_private_mirrors_have_may_be_absent() {
     let lab = Lab::new().await;
     lab.mirror.remove(&format!("{BIN}/containerd.sha256"));
-    lab.mirror
-        .remove(&format!("/v2/flannel-io/flannel/manifests/{FLANNEL_TAG}"));
+    lab.mirror.remove(&format!(
+        "/v2/flannel-io/flannel/manifests/{}",
+        flannel::TAG
+    ));
     let report = lab.fetch().await.unwrap();
     let absent: Vec<_> = report
         .files
@@ -511,5 +513,5 @@ async fn https_trusts_the_named_authority_only() {
 fn the_flannel_tag_is_the_one_of_the_sources() {
     let go_mod = include_str!("../../../../../bundle/flannel/go.mod");
     let version = crate::go_mod::required(go_mod, "github.com/flannel-io/flannel");
-    assert_eq!(version.as_deref(), Some(FLANNEL_TAG));
+    assert_eq!(version.as_deref(), Some(flannel::TAG));
 }
