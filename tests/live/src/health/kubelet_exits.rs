@@ -62,7 +62,7 @@ impl Cluster {
         let command = [command, &["--yes", "-f", &self.file]].concat();
         self.add_flag(node)?;
         stage.tell(NAME, Happened::ByHand);
-        let text = ends_with(stage, &command, 1, "the kubelet exits after each start")?;
+        let text = ends_with(stage, &command, 4, "the kubelet exits after each start")?;
         stage.say(&text);
         stage.check("it names the flag", text.contains(FLAG));
         let hint = text.split('`').find(|part| part.starts_with("journalctl"));
