@@ -272,8 +272,8 @@ fn a_controller_manager_that_would_not_start_again_is_left_alone() {
             "/etc/kubernetes/manifests/kube-controller-manager.yaml",
             manifest,
         );
-        let mut reply = host.check(&[CONTROLLER_MANAGER], &[&host.signed(|_| {})]);
-        reply.rejected.remove(CONTROLLER_MANAGER)
+        let mut reply = host.check(&[CONTROLLER_MANAGER_CONF], &[&host.signed(|_| {})]);
+        reply.rejected.remove(CONTROLLER_MANAGER_CONF)
     };
     assert!(
         rejected("/etc/kubernetes/pki/ca.key")
