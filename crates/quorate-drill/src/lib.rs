@@ -21,4 +21,4 @@ mod workload;
 pub use error::DrillError;
 pub use injector::{PowerSwitches, Switch};
 pub use routes::{Access, Via};
-pub use runner::{Drill, Runner};
+pub use runner::{Drill, Runner, observe_completely};

@@ -2,9 +2,10 @@
 
 use quorate_base::escape;
 use quorate_plan::{
-    Goal, Intent, NodeName, Observation, Refusal, Spec,
+    Goal, Intent, Missing, NodeName, Observation, Refusal, Spec,
     assessment::{Health, assess},
     drill::{self, Effect, Roles},
+    primitives::seen::Why,
 };
 
 use crate::{Drill, DrillError};
@@ -27,6 +28,17 @@ pub(crate) fn problems(intent: &Intent, seen: &Observation) -> Option<String> {
             Some(escape::line(&texts.join("; ")))
         }
     }
+}
+
+/// Whether all hosts respond, and nothing is wrong except that probes got no response. A busy cluster looks like this for a moment.
+pub(crate) fn lacks_only_responses(intent: &Intent, seen: &Observation) -> bool {
+    let assessment = assess(intent, seen);
+    let is_unanswered =
+        |missing: &Missing| matches!(missing.why, Why::NoAnswer { .. } | Why::NotYet { .. });
+    seen.hosts.values().all(|facts| facts.get().is_ok())
+        && matches!(assessment.health, Health::Degraded | Health::Unknown)
+        && assessment.problems.is_empty()
+        && assessment.unknown.iter().all(is_unanswered)
 }
 
 /// Checks that a drill may begin.
@@ -204,6 +216,21 @@ mod tests {
                 .unwrap()
                 .starts_with("cp-2: a fault of a drill")
         );
+    }
+
+    #[test]
+    fn only_an_unanswered_probe_is_worth_another_observation() {
+        let (intent, mut seen) = cluster(false, |_| {});
+        assert!(!lacks_only_responses(&intent, &seen));
+        let unanswered = Seen::Unknown(Missing::no_answer("the API on cp-2", "timed out"));
+        seen.api.insert(node("cp-2"), unanswered);
+        assert!(lacks_only_responses(&intent, &seen));
+        assert!(ready(&intent, &seen).is_err());
+
+        value(&mut facts(&mut seen, "cp-3").maintenance).has_fault = true;
+        assert!(!lacks_only_responses(&intent, &seen));
+        let (intent, seen) = cluster(false, |world| world.power_off(&node("cp-3")));
+        assert!(!lacks_only_responses(&intent, &seen));
     }
 
     #[test]

@@ -22,8 +22,11 @@ use crate::{
     workload,
 };
 
-/// How long a cluster may be unhealthy between two faults, and how long its namespaces may take to go.
+/// How long a cluster may be unhealthy before a fault, and how long its namespaces may take to go.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+
+/// The pause between two observations of a wait.
+const POLL: Duration = Duration::from_secs(2);
 
 /// The shortest time between two waiting lines, and before the first.
 const WAITING_LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -135,9 +138,8 @@ impl<H: DrillHosts, I: Infra> Runner<'_, H, I> {
     /// See [`DrillError`]. No fault is left, except after [`DrillError::NotReverted`] and [`DrillError::Local`].
     pub async fn run(&self, drills: &[Drill], report: &mut Report) -> Result<(), DrillError> {
         let (client, hosts) = (self.access.client()?, &self.world.hosts);
-        let seen = self
-            .interruptible(async { Ok(observe(self.world, self.intent).await) })
-            .await?;
+        let first = async { Ok(observe_completely(self.world, self.intent, self.tell).await) };
+        let seen = self.interruptible(first).await?;
         preflight::ready(self.intent, &seen)?;
         let operator = self.world.operator(&identity::new_run_id());
         let lock = fence::take(hosts, &seen, self.intent, &Plan::default(), &operator)
@@ -250,7 +252,7 @@ impl<H: DrillHosts, I: Infra> Runner<'_, H, I> {
             if let Some(line) = waiting.line(problems, Instant::now()) {
                 (self.tell)(line);
             }
-            sleep(Duration::from_secs(2)).await;
+            sleep(POLL).await;
         }
     }
 
@@ -264,6 +266,27 @@ impl<H: DrillHosts, I: Infra> Runner<'_, H, I> {
             Ok(_) = interrupted.wait_for(|is| *is) => Err(DrillError::Interrupted),
             result = work => result,
         }
+    }
+}
+
+/// Observes the cluster. While nothing is wrong except that probes got no response, it observes again, for a limited time.
+pub async fn observe_completely<H: DrillHosts, I: Infra>(
+    world: &Environment<H, I>,
+    intent: &Intent,
+    tell: &dyn Fn(String),
+) -> Observation {
+    let deadline = Instant::now() + scaled(SETTLES_WITHIN);
+    let mut waiting = Waiting::since(Instant::now());
+    loop {
+        let seen = observe(world, intent).await;
+        if !preflight::lacks_only_responses(intent, &seen) || Instant::now() > deadline {
+            return seen;
+        }
+        let problems = preflight::problems(intent, &seen);
+        if let Some(line) = problems.and_then(|problems| waiting.line(problems, Instant::now())) {
+            tell(line);
+        }
+        sleep(POLL).await;
     }
 }
 

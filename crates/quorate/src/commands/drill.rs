@@ -15,8 +15,7 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser},
 };
 use quorate_base::duration;
-use quorate_drill::{Drill, DrillError, Runner, preflight, report::Report};
-use quorate_exec::observe;
+use quorate_drill::{Drill, DrillError, Runner, observe_completely, preflight, report::Report};
 use quorate_plan::{
     ClusterName, Goal, Intent, NodeName, Refusal, Spec,
     drill::{Fault, Target},
@@ -165,7 +164,9 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
         ..cluster.intent_for_looking()?
     };
     let world = Ssh.world(&cluster, &intent).await?;
-    let seen = observe(&world, &intent).await;
+    let (paint, voice) = (console.paint_err(), console.voice());
+    let tell = |line| voice.say(format!("{} {line}", paint.paint(Style::Dim, "drill:")));
+    let seen = observe_completely(&world, &intent, &tell).await;
     cluster.hint_at_trust(&seen, console);
     preflight::ready(&intent, &seen).map_err(|error| failed(&error, &file, console))?;
     let is_disposable = preflight::is_disposable(spec, &seen);
@@ -175,7 +176,6 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
     }
 
     let (access, _tunnel) = Box::pin(access::open(arguments, &cluster)).await?;
-    let (paint, voice) = (console.paint_err(), console.voice());
     let named = access
         .address
         .filter(|_| arguments.endpoint_address.is_some());
@@ -201,7 +201,7 @@ async fn drill(arguments: &RunArguments, console: &mut Console) -> Result<(), Fa
         access,
         options,
         interrupted: console.interrupts()?.presses(),
-        tell: &|line| voice.say(format!("{} {line}", paint.paint(Style::Dim, "drill:"))),
+        tell: &tell,
     };
     let victims = runner
         .plan(&drills, &seen)
