@@ -1,6 +1,6 @@
 //! Identifies the operator: this process on this machine, in this run.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_base::sha256::Sha256;
 use quorate_base::{escape, utc};
@@ -30,23 +30,33 @@ pub fn operator(run: &str) -> Operator {
     }
 }
 
-/// Creates a run ID from the start time (UTC) and a hash that distinguishes runs of the same second: `20261105t101500z-3f9a17c2`. The ID is a valid
-/// file name, and IDs sort by time.
+/// Creates a run ID such as `20261105t101500z-3f9a17c2`: the start time (UTC), its microseconds in five hexadecimal digits, and a hash that
+/// distinguishes simultaneous runs. The ID is a valid file name, and IDs sort by time.
 pub fn new_run_id() -> String {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    run_id_at(now.unwrap_or_default())
+}
+
+fn run_id_at(since: Duration) -> String {
     let mut hash = Sha256::new();
     hash.update(since.as_nanos().to_le_bytes());
     hash.update(std::process::id().to_le_bytes());
     let unique = format!("{:x}", hash.finalize());
     let began = utc::rfc3339(since.as_secs()).replace(['-', ':'], "");
-    format!("{}-{}", began.to_ascii_lowercase(), &unique[..8])
+    let (began, fraction_us) = (began.to_ascii_lowercase(), since.subsec_micros());
+    format!("{began}-{fraction_us:05x}{}", &unique[..3])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn runs_of_the_same_second_sort_by_time() {
+        let ids = [0, 9, 16, 70_000, 999_999, 1_000_000]
+            .map(|time_us| run_id_at(Duration::from_micros(time_us)));
+        assert!(ids.is_sorted(), "{ids:?}");
+    }
 
     #[test]
     fn runs_have_names_of_their_own() {
