@@ -428,15 +428,9 @@ fn completed(ran: &Ran, cluster: &ClusterFile, console: &mut Console) -> Result<
                 crate::show::path_word(&cluster.path)
             )));
         }
-        Verdict::Failed { step, error } => Failure::new(
-            Exit::StepFailed,
-            format!(
-                "{}: {}: {}",
-                show::plan::where_of(step),
-                show::plan::what_of(step),
-                escape::text(error)
-            ),
-        ),
+        Verdict::Failed { step, error } => {
+            Failure::new(Exit::StepFailed, show::plan::failure(step, error))
+        }
         Verdict::Unknown { missing } => {
             let mut failure = Failure::new(
                 Exit::Unknown,

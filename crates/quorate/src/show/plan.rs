@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_base::escape;
 use quorate_plan::{
     Change, Ensure, Goal, HostState, MemberId, Missing, NodeName, Observation, Place, Plan, Quorum,
     Spec, Stage, Step,
@@ -163,6 +164,15 @@ pub fn where_of(step: &Step) -> String {
         (Ensure::Host(_), Place::Host(node)) => node.to_string(),
         (Ensure::Host(_), Place::Operator) => Place::Operator.to_string(),
     }
+}
+
+/// The message about a failed step. Its end state is quoted, because it would read like a success.
+pub fn failure(step: &Step, error: &str) -> String {
+    let (place, state) = (where_of(step), what_of(step));
+    format!(
+        "{place}: the step \"{state}\" failed: {}",
+        escape::text(error)
+    )
 }
 
 /// The end state of a step. Leaves out the machine's address, because its name is printed next to it.

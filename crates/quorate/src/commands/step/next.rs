@@ -277,15 +277,9 @@ pub(super) fn ended(verdict: Verdict, console: &mut Console) -> Failure {
             failure.causes = missing.iter().map(|one| escape::text(one)).collect();
             failure.hint("`quorate status` shows the current state; run the playbook again later")
         }
-        Verdict::Failed { step, error } => Failure::new(
-            Exit::StepFailed,
-            format!(
-                "{}: {}: {}",
-                show::plan::where_of(&step),
-                show::plan::what_of(&step),
-                escape::text(&error)
-            ),
-        ),
+        Verdict::Failed { step, error } => {
+            Failure::new(Exit::StepFailed, show::plan::failure(&step, &error))
+        }
         Verdict::Done | Verdict::More | Verdict::Stopped { .. } => {
             unreachable!("only a run has this result")
         }
