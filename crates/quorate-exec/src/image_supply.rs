@@ -40,8 +40,9 @@ pub async fn check_images<H: Hosts>(hosts: &H, intent: &Intent, seen: &mut Obser
     seen.unavailable_images = answers.into_iter().flatten().collect();
 }
 
-/// The images that could be copied if a node had them with all layers, and why a host that responds could not be searched. Usually the first source has all images, so
-/// that no other host is asked.
+/// Returns the images to copy that no reachable host has with all their layers, and the error of a host that could not list its images.
+///
+/// The planned sources are asked first. They usually have all images, and then no other host is asked.
 async fn on_no_node<H: Hosts>(
     hosts: &H,
     seen: &Observation,

@@ -15,9 +15,7 @@ pub use crate::primitives::address::Peer;
 use crate::{
     ClusterName,
     control_plane::{
-        adopted::{
-            Adopted, {self},
-        },
+        adopted::{self, Adopted},
         inheritance::KUBELET,
         kube_vip::KubeVip,
         pods::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER},

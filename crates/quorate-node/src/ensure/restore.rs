@@ -13,9 +13,7 @@ use quorate_plan::{
         restore::{Restore, RestorePhase, RestoreRecord},
     },
     observation::Manifest,
-    state::{
-        initial_cluster, {self},
-    },
+    state::{self, initial_cluster},
 };
 
 use super::{Act, Work, cas, encryption, etcd_member, kubelet, own_api, required};

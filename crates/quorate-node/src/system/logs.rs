@@ -10,9 +10,7 @@ use std::{
 use quorate_base::{escape, flannel};
 use quorate_plan::{
     control_plane::pods::STATIC_PODS,
-    primitives::secrets::{
-        HIDDEN, {self},
-    },
+    primitives::secrets::{self, HIDDEN},
 };
 
 use crate::system::{

@@ -7,9 +7,7 @@ use std::{
 
 use quorate_plan::{
     control_plane::{
-        encryption::{
-            Encryption, {self},
-        },
+        encryption::{self, Encryption},
         manifest,
         pods::STATIC_PODS,
         settings::SECRET_FILES,

@@ -14,9 +14,7 @@ use crate::{
     planner::{backups, draft::Draft},
     primitives::{image::canonical, seen::Missing},
     spec::{Cni, Role},
-    state::{
-        HostState, {self},
-    },
+    state::{self, HostState},
 };
 
 impl Convergence<'_> {

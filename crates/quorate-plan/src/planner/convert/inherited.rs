@@ -13,9 +13,7 @@ use super::{
 use crate::{
     NodeName, Refusal,
     control_plane::{
-        inheritance::{
-            Origin, {self},
-        },
+        inheritance::{self, Origin},
         manifest::COMPONENTS,
         pods::{API_SERVER, STATIC_PODS},
     },
