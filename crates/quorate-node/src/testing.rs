@@ -165,6 +165,20 @@ pub(crate) fn ready_api() -> ApiView {
     }
 }
 
+/// Whether this user can run `nft` and `iptables-nft` in a separate network namespace. Otherwise reports the test as skipped.
+pub(crate) fn has_packet_filters() -> bool {
+    const PROBE: &str = "nft --version; iptables-nft --version";
+    let output = std::process::Command::new("unshare")
+        .args(["--net", "--map-root-user", "sh", "-ec", PROBE])
+        .output()
+        .unwrap();
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        eprintln!("SKIPPED: packet rules cannot be tested: {}", said.trim());
+    }
+    output.status.success()
+}
+
 /// Set when a test runs in a separate mount namespace.
 const INSIDE: &str = "QUORATE_TEST_IN_NAMESPACE";
 

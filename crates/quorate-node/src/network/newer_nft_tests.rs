@@ -9,7 +9,7 @@ use std::{
 
 use quorate_plan::{kubeadm::PROXY_MODE, observation::OldAddressRule};
 
-use crate::network::old_address;
+use crate::{network::old_address, testing};
 
 /// Extracts the programs of Debian 13 into a folder, without installing them.
 const FETCH: &str = r#"
@@ -77,6 +77,9 @@ const NFTABLES: &str = "add table ip kube-proxy { comment \"rules for kube-proxy
 
 #[test]
 fn node_rules_and_those_of_a_newer_nft_get_along() {
+    if !testing::has_packet_filters() {
+        return;
+    }
     let Some(newer) = newer_nft() else { return };
     let folder = tempfile::tempdir().unwrap();
     let run = |host: &str, script: &str| {

@@ -279,6 +279,9 @@ mod tests {
     /// The kernel itself executes the commands, in a separate network namespace.
     #[test]
     fn chains_that_iptables_made_are_taken_out_by_nft() {
+        if !testing::has_packet_filters() {
+            return;
+        }
         let folder = tempfile::tempdir().unwrap();
         let run = |script: &str| {
             let out = std::process::Command::new("unshare")
