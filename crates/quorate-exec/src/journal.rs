@@ -11,14 +11,13 @@
 
 use std::{
     borrow::Cow,
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, TryLockError},
     io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
-use quorate_base::sha256::Sha256;
-use quorate_base::{file, utc};
+use quorate_base::{file, lock::FileLock, sha256::Sha256, utc};
 use quorate_plan::{
     Ensure, Event, HostState,
     state::{self, PodNetwork},
@@ -60,6 +59,8 @@ pub struct Recording {
     pub entries: Vec<Entry>,
     /// Whether the last line is incomplete, because its writer was interrupted. `entries` does not contain it.
     pub torn: bool,
+    /// Whether a process still has the journal open for writing.
+    pub has_writer: bool,
 }
 
 /// A run with a journal.
@@ -143,6 +144,8 @@ pub struct Journal<W = File> {
     ended: bool,
     /// `None`: decisions are not recorded.
     decisions: Option<DecisionLog>,
+    /// Shows readers that the run goes on. A file system without locks does not prevent a run.
+    _lock: Option<FileLock>,
 }
 
 /// The storage of a journal: a file, or a test double with failures.
@@ -193,6 +196,7 @@ impl Journal<File> {
             .mode(0o600)
             .open(&path)
             .map_err(io_error("open", &path))?;
+        let lock = file.try_clone().and_then(FileLock::try_exclusive);
         let mut length = 0;
         let mut last = (0, String::new());
         let mut entries = Reader::new(&file, &path);
@@ -216,6 +220,7 @@ impl Journal<File> {
             digest: last.1,
             ended: false,
             decisions: Some(decisions),
+            _lock: lock.ok().flatten(),
         })
     }
 
@@ -240,6 +245,8 @@ impl Journal<File> {
     ) -> Result<(Recording, Option<JournalError>), JournalError> {
         let path = path_of(runs, run)?;
         let file = File::open(&path).map_err(io_error("open", &path))?;
+        // Before the lines are read: a run that ends in between must not look interrupted.
+        let has_writer = is_locked(&file);
         let mut reader = Reader::new(&file, &path);
         let mut entries = Vec::new();
         let damage = loop {
@@ -251,7 +258,8 @@ impl Journal<File> {
         };
         let recording = Recording {
             entries,
-            torn: reader.torn,
+            torn: reader.torn && !has_writer,
+            has_writer,
         };
         Ok((recording, damage))
     }
@@ -296,6 +304,7 @@ impl<W: Store> Journal<W> {
             digest: String::new(),
             ended: false,
             decisions: None,
+            _lock: None,
         }
     }
 
@@ -443,6 +452,13 @@ fn lasts(event: &Event) -> bool {
         | Event::Refused { .. }
         | Event::Ended { .. } => true,
     }
+}
+
+/// Whether a writer has locked the file. Holds no lock afterwards, so that a new writer gets it.
+fn is_locked(file: &File) -> bool {
+    let is_locked = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    let _ = file.unlock();
+    is_locked
 }
 
 fn is_full(error: &io::Error) -> bool {

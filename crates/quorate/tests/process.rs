@@ -1,4 +1,4 @@
-//! Tests `apply` as a separate process, with problems that only a process has: Ctrl-C, a full disk, and missing permissions. The cluster is in
+//! Tests `apply` as a separate process, with problems that only a process has: Ctrl-C, a kill, a full disk, and missing permissions. The cluster is in
 //! memory. This program also acts as the operator's process, see [`operate`].
 
 mod lab;
@@ -36,6 +36,10 @@ const CASES: &[(&str, fn())] = &[
     ("ctrl_c_twice_ends_at_once", twice),
     ("ctrl_c_while_waiting_for_a_host", waiting),
     ("ctrl_c_at_the_question", asked),
+    (
+        "the_journal_tells_a_running_command_from_a_killed_one",
+        killed,
+    ),
     ("a_disk_that_is_full_from_the_start", full),
     ("a_disk_that_fills_in_the_middle", fills),
     ("a_state_directory_that_is_not_ours", forbidden),
@@ -66,7 +70,7 @@ fn main() {
     }
 }
 
-/// The operator's process: runs `quorate apply` in this folder. The settings define the state of the cluster.
+/// The operator's process: runs `quorate apply` or `quorate journal` in this folder. The settings define the state of the cluster.
 fn operate(directory: &Path, settings: &[String]) -> ! {
     let has = |name: &str| settings.iter().any(|setting| setting == name);
     let file = if has("given") {
@@ -100,7 +104,10 @@ fn operate(directory: &Path, settings: &[String]) -> ! {
     let runtime = runtime.enable_all().build().expect("a runtime");
     let file = directory.join(file).display().to_string();
     let mut arguments = vec!["quorate", "apply", "-f", &file];
-    let mut console = if has("asks") {
+    let mut console = if let Some(verb) = ["list", "explain"].into_iter().find(|verb| has(verb)) {
+        arguments = vec!["quorate", "journal", verb, "-f", &file];
+        Console::of_process()
+    } else if has("asks") {
         Console::of(
             Box::new(io::stdout()),
             Box::new(io::stderr()),
@@ -179,8 +186,12 @@ impl Operator {
     }
 
     fn interrupt(&self) {
+        self.signal(Signal::SIGINT);
+    }
+
+    fn signal(&self, signal: Signal) {
         let process = Pid::from_raw(i32::try_from(self.process.id()).expect("a process number"));
-        kill(process, Signal::SIGINT).expect("it runs");
+        kill(process, signal).expect("it runs");
     }
 
     /// Waits for the process to exit. Returns its exit code, its complete output, and the number of actions that it requested from hosts.
@@ -295,6 +306,37 @@ fn asked() {
     operator.interrupt();
     let status = operator.process.wait().expect("it ends");
     assert_eq!(status.code(), Some(130));
+}
+
+fn killed() {
+    let directory = directory();
+    let journal = || {
+        ["list", "explain"].map(|verb| {
+            let mut command = Command::new(std::env::current_exe().expect("this program"));
+            command.arg("operate").arg(directory.path());
+            let output = command.args(["kept", verb]).output().expect("it runs");
+            String::from_utf8(output.stdout).expect("text")
+        })
+    };
+    let mut operator = Operator::start(directory.path(), &[]);
+    begins(directory.path(), "lb-1: load balancer listens");
+    // It must not end while the journal is read.
+    operator.signal(Signal::SIGSTOP);
+    let [running_list, running] = journal();
+    operator.signal(Signal::SIGKILL);
+    operator.process.wait().expect("it ends");
+    let [killed_list, killed] = journal();
+
+    assert!(running_list.contains(" still running\n"), "{running_list}");
+    assert!(
+        running.contains("The command is still running.") && !running.contains("again"),
+        "{running}"
+    );
+    assert!(killed_list.contains(" interrupted\n"), "{killed_list}");
+    assert!(
+        killed.contains("The run was interrupted") && killed.contains("Run the same command again"),
+        "{killed}"
+    );
 }
 
 /// A small file system for the state folder of the operator's machine.

@@ -221,12 +221,22 @@ fn explain(
     );
     match verdict(&recording) {
         None => {
-            out += "The run was interrupted: the process or the machine stopped. Hosts finish their current action.\n";
+            let (state, advice) = match recording.has_writer {
+                true => (
+                    "The command is still running.",
+                    "Wait for it to end. `quorate journal show -v` shows its progress.",
+                ),
+                false => (
+                    "The run was interrupted: the process or the machine stopped. Hosts finish their current action.",
+                    "Run the same command again to continue.",
+                ),
+            };
+            out += &format!("{state}\n");
             let open: Vec<String> = open_steps(&recording);
             if !open.is_empty() {
                 out += &format!("In progress: {}\n", open.join("; "));
             }
-            out += "\nRun the same command again to continue.\n";
+            out += &format!("\n{advice}\n");
         }
         Some(Verdict::Done) => out += "All steps are complete.\n",
         Some(Verdict::More) => {
@@ -339,6 +349,7 @@ fn verdict(recording: &Recording) -> Option<&Verdict> {
 
 fn ended(recording: &Recording) -> String {
     match verdict(recording) {
+        None if recording.has_writer => "still running".to_owned(),
         None => "interrupted".to_owned(),
         Some(Verdict::Done) => "done".to_owned(),
         Some(Verdict::More) => "done, more needed".to_owned(),
