@@ -36,16 +36,14 @@ pub fn may_have_applied(error: &EtcdError) -> bool {
 
 /// Finds the etcd binary. If there is none, prints why the test is skipped and returns `None`.
 ///
-/// Checks `QUORATE_ETCD`, then `target/bundle*/bin/etcd`. The version must be 3.6, because the tests check the rules of that version.
+/// Checks `QUORATE_ETCD`, then `target/bundles/*/bin/etcd`. The version must be 3.6, because the tests check the rules of that version.
 ///
 /// # Panics
 /// If there is none and CI=true.
 pub fn etcd_binary() -> Option<PathBuf> {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
-    let bundles = fs::read_dir(target).into_iter().flatten().flatten();
-    let bundled = bundles
-        .filter(|e| e.file_name().to_string_lossy().starts_with("bundle"))
-        .map(|e| e.path().join("bin/etcd"));
+    let bundles = fs::read_dir(target.join("bundles")).into_iter().flatten();
+    let bundled = bundles.flatten().map(|e| e.path().join("bin/etcd"));
     let candidates = std::env::var_os("QUORATE_ETCD")
         .map(PathBuf::from)
         .into_iter()
