@@ -250,11 +250,13 @@ fn packages_of(need: &Need) -> &'static [packages::Package] {
 
 impl Test<'_> {
     fn announce(&self, jobs: &[Job]) {
+        let runs = |job: &&Job| !self.options.no_hosts || job.chain().is_none();
+        let jobs = Vec::from_iter(jobs.iter().filter(runs).cloned());
         eprintln!(
             "Expected without builds: {}",
-            seconds(suite::expected(jobs))
+            seconds(suite::expected(&jobs))
         );
-        for job in jobs {
+        for job in &jobs {
             eprintln!("    {:<28} {:>12}", job.name, seconds(job.expected));
         }
         if self.ci {
