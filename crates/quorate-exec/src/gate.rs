@@ -195,6 +195,13 @@ fn failure(checked: &Checked, node: &NodeName, baseline: &BTreeSet<TrialKind>) -
     ))
 }
 
+/// Whether the scheduler finds no node for any pod of cluster DNS, as while the only node is drained. Names resolve only after it is uncordoned.
+fn is_dns_displaced(seen: &Observation) -> bool {
+    let api = seen.api().ok().flatten();
+    api.and_then(|api| api.cluster_dns.get().ok())
+        .is_some_and(|dns| dns.nodes.is_empty() && dns.is_unschedulable && !dns.drained.is_empty())
+}
+
 /// Waits until these nodes pass. What fails without a baseline, or is accepted, is only reported.
 async fn pass<H: Hosts, I: Infra>(
     run: &Run<'_, H, I>,
@@ -203,19 +210,25 @@ async fn pass<H: Hosts, I: Infra>(
     let (began, within, mut told) = (Instant::now(), scaled(PASSES_WITHIN), String::new());
     loop {
         let mut observed = run.look().await;
-        let checked = try_on(run, observed.now(), due.keys().cloned().collect()).await;
+        let seen = observed.now();
+        let checked = try_on(run, seen, due.keys().cloned().collect()).await;
+        let lacks_dns = is_dns_displaced(seen);
+        let failure = |node: &NodeName, mut kinds: BTreeSet<TrialKind>| {
+            kinds.retain(|kind| !(lacks_dns && *kind == TrialKind::Resolve));
+            failure(&checked, node, &kinds)
+        };
         let mut gated = due
             .iter()
             .filter(|(node, _)| !run.intent.accepts(RefusalCode::CheckFailed, node));
         let Some((node, failure)) = gated
-            .find_map(|(node, baseline)| Some((node.clone(), failure(&checked, node, baseline)?)))
+            .find_map(|(node, baseline)| Some((node.clone(), failure(node, baseline.clone())?)))
         else {
             for node in due.keys() {
                 let own = checked
                     .trials
                     .iter()
                     .filter(|one| one.on.as_ref() == Some(node) && one.error().is_some());
-                if let Some(failure) = failure(&checked, node, &own.map(|one| one.kind).collect()) {
+                if let Some(failure) = failure(node, own.map(|one| one.kind).collect()) {
                     run.tell(Event::Noted {
                         what: escape::line(&format!("{node} fails the check of {failure}")),
                     });

@@ -297,7 +297,9 @@ impl Inner {
         );
         let restarts_only_member = matches!(
             accepted.ensure(),
-            HostState::ControlPlaneUpgraded(_) | HostState::EtcdUpgraded(_)
+            HostState::ControlPlaneUpgraded(_)
+                | HostState::EtcdUpgraded(_)
+                | HostState::Rebooted(_)
         ) && self
             .world
             .clusters

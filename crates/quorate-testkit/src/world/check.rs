@@ -40,6 +40,13 @@ impl World {
         }
     }
 
+    /// Whether a pod on `node` resolves names, in the cluster that `on` serves.
+    fn resolves(&self, on: &NodeName, node: &NodeName) -> bool {
+        let cluster = self.api_ready(on).and_then(|id| self.clusters.get(&id));
+        self.fault(node, "names") != "fail"
+            && cluster.is_none_or(|cluster| cluster.kube.scheduled_dns_pods() > 0)
+    }
+
     /// The reply of a host to anything but a call about its baseline.
     pub(crate) fn check(&self, on: &NodeName, call: CheckCall) -> CheckReply {
         let passed = |kind, node| Trial::of(kind, node, Ok(()));
@@ -96,9 +103,9 @@ impl World {
                     )
                     .with(other)
                 };
-                let resolved = match self.fault(&node, "names") {
-                    "fail" => Err("the name server does not answer".to_owned()),
-                    _ => Ok(()),
+                let resolved = match self.resolves(on, &node) {
+                    true => Ok(()),
+                    false => Err("the name server does not answer".to_owned()),
                 };
                 let own = [(TrialKind::Resolve, resolved), (TrialKind::Service, Ok(()))]
                     .map(|(kind, result)| Trial::of(kind, Some(&node), result));

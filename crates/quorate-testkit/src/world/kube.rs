@@ -82,13 +82,13 @@ impl Kube {
 
     /// The number of pods of cluster DNS for which the scheduler finds a node.
     pub(super) fn scheduled_dns_pods(&self) -> u32 {
-        let ready = || self.nodes.iter().filter(|(_, object)| object.ready);
-        match ready()
+        let ready = self.nodes.iter().filter(|(_, object)| object.ready);
+        match ready
             .filter(|(node, _)| !self.drained.contains(*node))
             .count()
         {
-            _ if ready().next().is_none() => 0,
-            0 | 1 if self.dns_has_constraint => 1,
+            0 => 0,
+            1 if self.dns_has_constraint => 1,
             _ => 2,
         }
     }
@@ -98,6 +98,7 @@ impl Kube {
         let ready: Vec<&NodeName> = ready.map(|(node, _)| node).collect();
         match &self.dns_on {
             _ if !self.workloads.contains("kube-system/coredns") => BTreeSet::new(),
+            _ if self.scheduled_dns_pods() == 0 => BTreeSet::new(),
             Some(node) if ready.contains(&node) => [node.clone()].into(),
             Some(_) | None => ready.into_iter().take(2).cloned().collect(),
         }
