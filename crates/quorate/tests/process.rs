@@ -332,6 +332,10 @@ fn killed() {
         running.contains("The command is still running.") && !running.contains("again"),
         "{running}"
     );
+    let id = running.split([' ', ':']).nth(1).expect("the run's ID");
+    let file = directory.path().join("demo.yaml");
+    let hint = format!("`quorate journal show {id} -v -f {}`", file.display());
+    assert!(running.contains(&hint), "{running}");
     assert!(killed_list.contains(" interrupted\n"), "{killed_list}");
     assert!(
         killed.contains("The run was interrupted") && killed.contains("Run the same command again"),

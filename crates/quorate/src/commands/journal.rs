@@ -20,7 +20,7 @@ use crate::{
     failure::Failure,
     reach::Reach,
     show::{
-        counted, duration, json,
+        counted, duration, json, path_word,
         plan::{what_of, where_of},
         refusal,
         table::Table,
@@ -224,11 +224,14 @@ fn explain(
             let (state, advice) = match recording.has_writer {
                 true => (
                     "The command is still running.",
-                    "Wait for it to end. `quorate journal show -v` shows its progress.",
+                    format!(
+                        "Wait for it to end. `quorate journal show {id} -v -f {}` shows its progress.",
+                        path_word(&arguments.file.file)
+                    ),
                 ),
                 false => (
                     "The run was interrupted: the process or the machine stopped. Hosts finish their current action.",
-                    "Run the same command again to continue.",
+                    "Run the same command again to continue.".to_owned(),
                 ),
             };
             out += &format!("{state}\n");
