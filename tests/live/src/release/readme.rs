@@ -54,7 +54,7 @@ pub fn run(stage: &mut Stage) -> Result<()> {
             ("of cp-1", "of …"),
             ("1.61 s", "…"),
             ("556 writes", "… writes"),
-            ("10 never", "… never"),
+            ("10 more", "… more"),
         ],
         directory: &directory,
         after: &after,
