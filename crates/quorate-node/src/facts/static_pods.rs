@@ -243,7 +243,7 @@ fn about(journal: &str, name: &str) -> Option<String> {
     let pod = format!("{name}-");
     let matters = |line: &&str| {
         // A static pod starts without the API server, so a failed request for its mirror pod is no cause.
-        let is_request = ["/api/v1/namespaces/", "failed to patch status"]
+        let is_request = ["/api/v1/namespaces/", "status for pod", "a mirror pod"]
             .iter()
             .any(|words| line.contains(words));
         let is_about_pod = line.contains(&pod) && !is_request;
@@ -417,7 +417,9 @@ mod tests {
         assert!(error.contains("swap"), "{error}");
         let restarting = "E0101 00:00:00.000000 7 kubelet.go:1745] \"Failed to start ContainerManager\" err=\"failed to initialize top level QOS containers\"\n\
                           E0101 00:00:01.000000 8 status_manager.go:1] \"Failed to get status for pod\" err=\"Get \\\"https://10.0.0.2:6443/api/v1/namespaces/kube-system/pods/etcd-cp2\\\": connection refused\"\n\
-                          E0101 00:00:02.000000 8 status_manager.go:2] \"Failed to update status for pod\" pod=\"kube-system/etcd-cp2\" err=\"failed to patch status\"\n";
+                          E0101 00:00:02.000000 8 status_manager.go:2] \"Failed to update status for pod\" pod=\"kube-system/etcd-cp2\" err=\"failed to patch status\"\n\
+                          E0101 00:00:03.000000 8 status_manager.go:1] \"Failed to get status for pod\" err=\"pods \\\"etcd-cp2\\\" is forbidden\"\n\
+                          E0101 00:00:04.000000 8 kubelet.go:2] \"Failed creating a mirror pod\" err=\"pods \\\"etcd-cp2\\\" already exists\"\n";
         let cause = "failed to initialize top level QOS containers";
         assert_eq!(about(restarting, "etcd").unwrap(), cause);
     }
