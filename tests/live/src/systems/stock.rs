@@ -1,6 +1,11 @@
 //! Official components on two servers with containerd 2.2.1, a public interface, firewalld and cloud-init. Start at [`Servers::create`].
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
 
 use anyhow::Result;
 use quorate_testkit::conform::Happened;
@@ -9,7 +14,7 @@ use crate::{
     backup::restore::{create, ends_with},
     convert::conversion::pinned,
     create::bring_up::healthy,
-    harness::{bare::Bare, judge::has_nothing_to_do, stage::Stage, stock},
+    harness::{bare::Bare, journals::Tail, judge::has_nothing_to_do, stage::Stage, stock},
     maintenance::certificates::issuing,
     servers::{official_repository::OfficialRepositories, registry::Registry},
     upgrade::{
@@ -168,6 +173,49 @@ pub fn restore(stage: &mut Stage, Servers { hosts, file, .. }: &mut Servers) -> 
     healthy(stage, file, WITHIN)
 }
 
+const NO_MIRROR_POD: &str = "apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: { name: late }
+spec:
+  matchConstraints: { resourceRules: [{ apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods] }] }
+  validations: [{ expression: \"request.name != 'kube-apiserver-cp-1'\" }]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: { name: late }
+spec: { policyName: late, validationActions: [Deny] }";
+
+/// The new API server gets its mirror pod only after the upgrade has begun to wait for it. A kubelet is that late by chance.
+fn with_late_mirror_pod(
+    stage: &mut Stage,
+    hosts: &Bare,
+    upgrade: impl FnOnce(&mut Stage) -> Result<()>,
+) -> Result<()> {
+    let policy = |verb: &str| {
+        let script = format!("{KUBECTL} {verb} -f - <<'END'\n{NO_MIRROR_POD}\nEND");
+        hosts.run(NODE, &script)
+    };
+    policy("create")?;
+    let mut journal = Tail::start(&stage.directory);
+    let (running, ended) = mpsc::channel::<()>();
+    let has_waited = thread::scope(|scope| {
+        let watcher = scope.spawn(move || -> Result<bool> {
+            let waits = |line: &String| line.contains("waiting for the mirror pod");
+            while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                if journal.lines()?.iter().any(waits) {
+                    return policy("delete").map(|_| true);
+                }
+            }
+            Ok(false)
+        });
+        let upgraded = upgrade(stage);
+        drop(running);
+        upgraded.and(watcher.join().expect("it does not panic"))
+    })?;
+    stage.check("it has waited for the API server's mirror pod", has_waited);
+    Ok(())
+}
+
 /// A minor upgrade changes the package repository, whose key has expired at first.
 pub fn upgrade(
     stage: &mut Stage,
@@ -198,7 +246,9 @@ pub fn upgrade(
     stops(stage, &upgrade, &["kubernetes.asc has expired"])?;
     repositories.set_expiry(stage, "never")?;
     stage.tell(NAME, Happened::ByHand);
-    ends_with(stage, &upgrade, 0, "certificates are renewed")?;
+    with_late_mirror_pod(stage, hosts, |stage| {
+        ends_with(stage, &upgrade, 0, "certificates are renewed").map(drop)
+    })?;
     check_version(stage, hosts, &[NODE], 2, NEW)?;
     stage.check_eq(
         "the worker has the new package",

@@ -29,6 +29,9 @@ const PREVIOUS: &str = "quorate/previous-image";
 /// A rollout has failed if it replaces no pod for this long.
 const STALLED_MAX: Duration = Duration::from_secs(300);
 
+/// Time for a kubelet to create a missing mirror pod. It syncs a pod every 60 to 90 seconds.
+const MIRRORED_WITHIN: Duration = Duration::from_secs(240);
+
 impl Act for state::AddonsUpgraded {
     async fn act(&self, work: &Work<'_>, _permit: Option<Permit>) -> Result<(), ActionError> {
         let (client, staged) = (own_api(work)?, Staged::read(work.paths)?);
@@ -44,6 +47,7 @@ impl Act for state::AddonsUpgraded {
         {
             // A Node that was deleted has registered again without it.
             record_runtime(work, &client).await?;
+            wait_for_mirror_pod(work, &client).await?;
             let kubeconfig = local_kubeconfig(work, &self.node).await?;
             let config = format!(
                 "apiVersion: kubeadm.k8s.io/v1beta4\nkind: UpgradeConfiguration\napply: {{ kubernetesVersion: v{} }}\n",
@@ -72,6 +76,25 @@ impl Act for state::AddonsUpgraded {
         }
         note(&client, Self::NOTE, &self.version).await
     }
+}
+
+/// `kubeadm upgrade` reads this host's address from the mirror pod of its API server, and waits only a minute for it. It can be missing for
+/// longer after the API server has restarted.
+async fn wait_for_mirror_pod(work: &Work<'_>, client: &Client) -> Result<(), ActionError> {
+    let path = format!(
+        "/api/v1/namespaces/kube-system/pods?fieldSelector=spec.nodeName%3D{}\
+         &labelSelector=component%3Dkube-apiserver%2Ctier%3Dcontrol-plane",
+        work.node
+    );
+    let what = "the mirror pod of the API server";
+    work.wait_for(what, MIRRORED_WITHIN, || async {
+        let pods = client.list(&path, ANSWER_WITHIN).await;
+        match pods.map_err(|error| shown::chain(&error))?.items.is_empty() {
+            true => Err("the kubelet has not created it".to_owned()),
+            false => Ok(()),
+        }
+    })
+    .await
 }
 
 /// Checks that all pods of the add-ons run. Otherwise their rollouts would stall, after the control plane is upgraded.
